@@ -126,6 +126,39 @@ fn the_conversions_that_rustc_inserts_are_refused_where_they_would_change_a_resu
 }
 
 #[test]
+fn a_coerced_argument_of_a_predicate_is_refused_where_it_would_change_a_result() {
+    #[program(Xdp)]
+    fn it() -> u32 {
+        let large = Some(&cpu())
+            .filter(|nested| {
+                let number: &u32 = nested;
+                (if cpu() == 0 { 1 } else { *number }) > 3
+            })
+            .is_some();
+        large.into()
+    }
+    refused(it(), "*number", "references to references");
+}
+
+#[test]
+fn a_packet_is_not_written_where_it_is_read_only_or_used_after_a_tail_call() {
+    const NEXT: ProgArray = ProgArray::new("next", 1);
+    #[program(CgroupSkb::Egress, otherwise = 0)]
+    fn written(ctx: &Ctx<CgroupSkb>) -> u32 {
+        ctx.bytes()[8] = 64;
+        1
+    }
+    #[program(Xdp, otherwise = 0)]
+    fn kept(ctx: &Ctx<Xdp>) -> u32 {
+        let byte = ctx.packet::<u8>(0)?;
+        NEXT.jump(ctx, 0);
+        u32::from(*byte)
+    }
+    refused(written(), "= 64", "only read the packet");
+    refused(kept(), "*byte", "ask for it again");
+}
+
+#[test]
 fn an_update_whose_order_depends_on_types_is_refused() {
     #[function]
     fn next<T: Int>(index: &mut usize, step: T) -> T {

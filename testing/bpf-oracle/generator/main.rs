@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// Some runs of these end in a panic, which few seeds have.
 const SEEDS: &str = "32..82";
-/// The functions of one seed. Each may call the earlier ones.
+/// The functions of one seed. Each may call the earlier ones, and the last calls those that no other has called.
 const FUNCTIONS: usize = 3;
 const INTEGERS: [&str; 10] = [
     "u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize",
@@ -61,6 +61,7 @@ struct Generator {
     functions: Vec<(Vec<Ty>, Ty)>,
     /// The calls that the current function may still make.
     calls: usize,
+    is_called: [bool; FUNCTIONS - 1],
 }
 
 impl Generator {
@@ -129,7 +130,13 @@ impl Generator {
                 .map(|ty| format!("mut {}: {}", it.declare(*ty, true), ty.name()));
             let list = list.collect::<Vec<_>>().join(", ");
             let count = 2 + it.below(4);
-            let (body, digest) = (it.statements(count, 2), it.digest());
+            let mut body = it.statements(count, 2);
+            for number in 0..FUNCTIONS - 1 {
+                if it.functions.len() == FUNCTIONS && !it.is_called[number] {
+                    body += &(it.call(number) + "\n");
+                }
+            }
+            let digest = it.digest();
             it.variables.clear();
             let digest = format!("let {}: u64 = {digest};", it.declare(Ty::Int("u64"), false));
             let last = it.variables[0].name.clone();

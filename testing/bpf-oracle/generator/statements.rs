@@ -28,6 +28,21 @@ impl Generator {
         format!("{place} {op} {value};")
     }
 
+    /// A call of an earlier function, whose result becomes a variable.
+    pub(crate) fn call(&mut self, number: usize) -> String {
+        self.is_called[number] = true;
+        let (parameters, result) = self.functions[number].clone();
+        let arguments: Vec<String> = parameters
+            .iter()
+            .map(|ty| self.expression(*ty, 1))
+            .collect();
+        format!(
+            "let mut {} = f{number}({});",
+            self.declare(result, true),
+            arguments.join(", ")
+        )
+    }
+
     /// Leaves a loop or the function.
     fn jump(&mut self) -> String {
         if self.loops.is_empty() || self.below(5) == 0 {
@@ -78,16 +93,7 @@ impl Generator {
             (7 | 8, _) if self.calls > 0 && self.functions.len() > 1 => {
                 self.calls -= 1;
                 let number = self.below(self.functions.len() - 1);
-                let (parameters, result) = self.functions[number].clone();
-                let arguments: Vec<String> = parameters
-                    .iter()
-                    .map(|ty| self.expression(*ty, 1))
-                    .collect();
-                format!(
-                    "let mut {} = f{number}({});",
-                    self.declare(result, true),
-                    arguments.join(", ")
-                )
+                self.call(number)
             }
             (9, _) if self.below(2) == 0 => {
                 let (option, jump) = (self.expression(Ty::Option(int), 1), self.jump());

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use super::copies::Region;
 use super::value::{Memory, Place};
 use crate::builder::ir::Reg;
 
@@ -35,12 +34,7 @@ impl Target {
             (Target::Memory(a), Target::Memory(b)) if a.base == b.base => {
                 a.offset < end(b) && b.offset < end(a)
             }
-            (Target::Memory(a), Target::Memory(b)) => {
-                match (a.provenance.region, b.provenance.region) {
-                    (Region::MapValue(a, _), Region::MapValue(b, _)) => a == b,
-                    (a, b) => a == b,
-                }
-            }
+            (Target::Memory(a), Target::Memory(b)) => a.provenance.may_share(b.provenance),
             _ => false,
         }
     }

@@ -165,7 +165,7 @@ impl<'f> Writer<'f> {
         Some(Arg::Address(memory.base, memory.offset))
     }
 
-    /// Memory that a helper or an atomic operation can write, for the target of a reference.
+    /// Memory that a helper can write, for the target of a reference.
     pub(super) fn destination<T>(&mut self, reference: &Value) -> Ptr<'f, T> {
         let memory = self.lend(reference, true);
         self.pointer(memory)
@@ -179,14 +179,17 @@ impl<'f> Writer<'f> {
                 self.accesses.write(&Place::Memory(memory));
                 Some(memory)
             }
-            place => {
-                let value = self.read(&place)?;
-                let memory = self.buffer(value.ty()?);
-                self.write(&Place::Memory(memory), value)?;
-                self.lent.push((place, memory));
-                Some(memory)
-            }
+            place => self.lend_copy(place),
         }
+    }
+
+    /// A copy on the stack, which is written back after the call.
+    pub(super) fn lend_copy(&mut self, place: Place) -> Option<Memory> {
+        let value = self.read(&place)?;
+        let memory = self.buffer(value.ty()?);
+        self.write(&Place::Memory(memory), value)?;
+        self.lent.push((place, memory));
+        Some(memory)
     }
 
     /// Reads the variables that were lent to a call back from memory.

@@ -156,16 +156,22 @@ impl Writer<'_> {
         is_native: bool,
     ) -> Option<Vec<Value>> {
         let values = arguments.iter().map(|argument| {
-            let Expr::Borrow(is_mutable, inner) = *argument.unplaced() else {
-                return self.value(frame, argument);
+            let (is_mutable, mut place) = match *argument.unplaced() {
+                Expr::Borrow(is_mutable, inner) => (Some(is_mutable), self.place(frame, inner)?),
+                _ => match self.value(frame, argument)? {
+                    Value::Ref(target) => (None, *target),
+                    value => return Some(value),
+                },
             };
             // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
             // `address` mean the pointer itself.
-            let mut place = self.place(frame, inner)?;
             if !(is_native && matches!(place, Place::Foreign(_))) {
                 place = self.referent(place)?;
             }
-            self.borrow(is_mutable, place)
+            match is_mutable {
+                Some(is_mutable) => self.borrow(is_mutable, place),
+                None => Some(Value::reference(place)),
+            }
         });
         values.collect()
     }

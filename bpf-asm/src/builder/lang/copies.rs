@@ -87,6 +87,7 @@ impl Writer<'_> {
     }
 
     pub(super) fn copy(&mut self, to: Memory, from: Memory) -> Option<()> {
+        self.check_packet_write(to)?;
         self.check_timer(to).and(self.check_timer(from))?;
         let (body, is_short) = (self.body, to.ty.bytes() <= MOST_BUFFERED_BYTES);
         let is_stack = |memory: Memory| matches!(memory.base, Base::Stack(_));

@@ -385,7 +385,6 @@ impl Writer<'_> {
                 self.field(place, name)
             }
             Expr::Index(array, index) => {
-                let is_literal = matches!(array.unplaced(), Expr::Array(..) | Expr::Repeat(..));
                 let start = self.accesses.position();
                 let (array, middle) = (self.place(frame, array)?, self.accesses.position());
                 let (index, end) = (self.selection(frame, index)?, self.accesses.position());
@@ -399,15 +398,7 @@ impl Writer<'_> {
                         writer.panic::<()>(OUT_OF_RANGE);
                     });
                 }
-                // `&mut [0; 64][..n]`
-                let (array, mut failed) = (
-                    if is_literal {
-                        self.writable(array)?
-                    } else {
-                        array
-                    },
-                    Vec::new(),
-                );
+                let mut failed = Vec::new();
                 let place = self.selected(&array, index, &mut failed);
                 self.panic_in(failed, OUT_OF_RANGE);
                 place

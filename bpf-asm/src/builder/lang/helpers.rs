@@ -2,11 +2,12 @@
 
 use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
+use super::copies::Region;
 use super::foreign::Origin;
 use super::types::{Data, Int, Kernel, Typed};
 use super::value::{Foreign, IntTy, Place, Value};
 use super::writer::{Ways, Writer, stack};
-use crate::builder::ir::{Op, Operand};
+use crate::builder::ir::{Base, Op, Operand};
 use crate::builder::remote::Access;
 use crate::builder::{Ptr, Val};
 use crate::insn::AtomicOp;
@@ -194,16 +195,23 @@ impl Writer<'_> {
         value: &Value,
         expected: Option<&Value>,
     ) -> Option<Ways> {
-        let (body, to, value) = (
-            self.body,
-            self.destination::<T>(to),
-            self.int(value.clone())?,
-        );
+        let to = match self.referent(Place::Fixed(to.clone()))? {
+            // On the stack, the verifier needs a constant and aligned offset. No other CPU sees the copy.
+            place @ Place::Memory(memory)
+                if matches!(memory.provenance.region, Region::Stack(_))
+                    && (matches!(memory.base, Base::Reg(_))
+                        || memory.widest(0, size_of::<T>()) < size_of::<T>()) =>
+            {
+                self.lend_copy(place)?
+            }
+            _ => self.lend(to, true)?,
+        };
+        let (body, value) = (self.body, self.int(value.clone())?);
         let expected = match expected {
             Some(expected) => Some(self.int(expected.clone())?.operand),
             None => None,
         };
-        let (base, offset) = body.reachable(to.base, std::ops::Deref::deref(&to).offset);
+        let (base, offset) = body.reachable(to.base, to.offset);
         let dst = (op != AtomicOp::Add).then(|| body.fresh(false, value.ty.mask()));
         let size = super::chunks::size(value.ty.bytes);
         body.emit(Op::Atomic {

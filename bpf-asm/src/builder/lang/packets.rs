@@ -14,6 +14,7 @@ use crate::builder::ir::{Base, Op, Operand, Reg};
 use crate::builder::{
     CgroupSkb, Function, Packet, Packets, SkMsg, SkReuseport, SkSkb, SocketFilter, Tc, Xdp,
 };
+use crate::hook::ProgramType;
 
 /// The registers with the packet's start and end, and the place in a block where they were loaded.
 #[derive(Clone, Copy)]
@@ -103,6 +104,19 @@ impl<'f> Writer<'f> {
             point: self.point()?,
         });
         Some(packet)
+    }
+
+    /// Refuses a write to the packet at a hook that can only read it.
+    pub(super) fn check_packet_write(&self, to: Memory) -> Option<()> {
+        let kind = self.body.session.borrow().kind;
+        let is_read_only = matches!(
+            kind.map(|kind| kind.hook().program_type),
+            Some(ProgramType::CgroupSkb | ProgramType::FlowDissector | ProgramType::SkReuseport)
+        );
+        if is_read_only && to.kinds == Kinds::PACKET {
+            return self.fail("this hook can only read the packet: change a copy, or use `Tc`");
+        }
+        Some(())
     }
 
     fn packet_slice(&mut self, packet: &Packet<'f>) -> Option<Ways> {

@@ -114,6 +114,9 @@ impl Writer<'_> {
 
     pub(super) fn write(&mut self, place: &Place, value: Value) -> Option<()> {
         self.accesses.write(place);
+        if let Place::Memory(memory) = place {
+            self.check_packet_write(*memory)?;
+        }
         match (place, value) {
             (Place::Register(_, register), Value::Int(int)) => {
                 self.body.copy(*register, int.operand)
@@ -250,9 +253,24 @@ impl Writer<'_> {
     /// The same place, or a copy of a temporary that can be changed.
     pub(super) fn writable(&mut self, place: Place) -> Option<Place> {
         match place {
+            Place::Fixed(Value::Slice(mut slice)) => {
+                slice.memory = self.writable_memory(slice.memory);
+                Some(Place::Fixed(Value::Slice(slice)))
+            }
             Place::Fixed(value) => self.variable(None, value, false),
+            Place::Memory(memory) => Some(Place::Memory(self.writable_memory(memory))),
             other => Some(other),
         }
+    }
+
+    /// The same for a part of a temporary that lies in `.rodata`: `&mut [0; 64][..len]`.
+    fn writable_memory(&self, memory: Memory) -> Memory {
+        if memory.ty.bytes() == 0 || !self.constants.contains(&memory.provenance.region) {
+            return memory;
+        }
+        let copy = self.buffer(memory.ty);
+        chunks::copy(self.body, copy, memory, false);
+        copy
     }
 
     pub(super) fn borrow(&mut self, is_mutable: bool, place: Place) -> Option<Value> {
@@ -305,13 +323,15 @@ impl Writer<'_> {
             let mut hasher = DefaultHasher::new();
             bytes.hash(&mut hasher);
             let name = format!("constant_{:016x}", hasher.finish());
-            return Some(self.global(
+            let memory = self.global(
                 ty,
                 RODATA,
                 &name,
                 &bytes,
                 Shape::of_bytes(bytes.len() as u32),
-            ));
+            );
+            self.constants.push(memory.provenance.region);
+            return Some(memory);
         }
         let memory = buffer(self, ty);
         self.write(&Place::Memory(memory), value.clone())?;

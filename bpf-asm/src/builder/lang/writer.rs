@@ -90,6 +90,8 @@ pub struct Writer<'f> {
     /// The packet's ends, as they were loaded last.
     pub(super) packet: Option<super::packets::Ends>,
     pub(super) pointers: HashMap<Reg, Pointer>,
+    /// The constants that were put into `.rodata` to get an address.
+    pub(super) constants: Vec<Region>,
     pub(super) accesses: Accesses,
     pub(super) long_copies: LongCopies,
     pub(super) learned: Learned,
@@ -113,8 +115,8 @@ pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and i
     an element of an array or a field of a struct, or use the value itself";
 
 /// rustc turns a `&&T` into a `&T` where it needs one, and the tree doesn't show where.
-pub(super) const NESTED: &str =
-    "programs have no references to references: use the inner one, without `&`";
+pub(super) const NESTED: &str = "programs have no references to references: use the inner one, without `&`; \
+    match `*value`, and write a predicate as `|&item| ..`";
 
 impl<'f> Writer<'f> {
     pub(super) fn new(
@@ -132,6 +134,7 @@ impl<'f> Writer<'f> {
             repeated: 0,
             packet: None,
             pointers: HashMap::new(),
+            constants: Vec::new(),
             accesses: Accesses::default(),
             long_copies: LongCopies::default(),
             learned: Learned::default(),
@@ -300,6 +303,15 @@ impl<'f> Writer<'f> {
         let is_same = present.all(|value| *value == first);
         if is_same && (values.iter().all(Option::is_some) || is_symbolic(&first)) {
             return Some(first);
+        }
+        // After a coercion of a `&&T`, one `*` leaves a reference where Rust has the value.
+        let is_reference = |value: &Value| matches!(value, Value::Ref(_));
+        if values
+            .iter()
+            .flatten()
+            .any(|value| is_reference(value) != is_reference(&first))
+        {
+            return self.fail(NESTED);
         }
         let parts = |writer: &mut Self,
                      part: &mut dyn FnMut(&mut Self, &Value) -> Option<Value>| {

@@ -147,6 +147,11 @@ macro_rules! shared {
             words[0]
         }
 
+        $(#[$function])?
+        pub fn at_least(byte: &u8, least: u8) -> u8 {
+            if *byte < least { least } else { *byte }
+        }
+
         impl Record {
             $(#[$function])?
             pub fn first(&self) -> i8 {
@@ -204,6 +209,11 @@ macro_rules! build_time {
     };
 }
 
+/// `tests/lang/log.rs` of `bpf-asm` checks the texts.
+macro_rules! info {
+    ($($all:tt)*) => {};
+}
+
 macro_rules! entry {
     ($top:ident, $forms:ident) => {
         pub struct Seed;
@@ -236,6 +246,19 @@ pub(crate) mod native {
         Box::leak(Box::new(T::read_from(&of.to_bytes()[offset..])))
     }
 
+    pub fn split_as<T: Data>(bytes: &[u8]) -> Option<(&T, &[u8])> {
+        let (head, rest) = bytes.split_at_checked(size_of::<T>())?;
+        Some((Box::leak(Box::new(T::read_from(head))), rest))
+    }
+
+    pub fn atomic_fetch_add<T: Int>(to: &mut T, amount: T) -> T {
+        std::mem::replace(to, *to + amount)
+    }
+
+    pub fn through_map(_key: &u32, value: &[u8; 12]) -> [u8; 12] {
+        *value
+    }
+
     pub fn part_mut<'a, T, S: AsMut<[u8]>>(of: &'a mut S, offset: usize) -> &'a mut T
     where
         &'a mut T: TryFrom<&'a mut [u8]>,
@@ -247,6 +270,14 @@ pub(crate) mod native {
 
 pub(crate) mod bpf {
     shared!(#[function]);
+
+    const ROWS: Hash<u32, [u8; 12]> = Hash::new("rows", 64);
+
+    #[function]
+    pub fn through_map(key: &u32, value: &[u8; 12]) -> [u8; 12] {
+        ROWS.insert(key, value);
+        *ROWS.get(&{ *key }).unwrap()
+    }
 
     pub trait Flip {
         fn flip(self) -> Bpf<(), impl Code + use<Self>>;

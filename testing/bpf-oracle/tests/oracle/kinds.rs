@@ -27,6 +27,7 @@ const COERCIONS: &[&str] = &[
     "mutable to shared",
     "reborrow",
     "dereferenced argument",
+    "argument from a predicate",
     "overloaded dereference",
     "array to slice",
     "mutable slice",
