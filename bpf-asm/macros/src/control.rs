@@ -3,7 +3,9 @@
 use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
-use syn::{Attribute, Block, Expr, ExprForLoop, ExprMatch, Lifetime, Local, Pat};
+use syn::{
+    Attribute, Block, Expr, ExprForLoop, ExprMatch, ExprTry, ExprWhile, Lifetime, Local, Pat,
+};
 use syn::{Result, Stmt};
 
 use crate::expression::both;
@@ -48,23 +50,7 @@ impl Translator {
                 both(quote!(#let_ #a = #b), quote!(E::Test(&#x, &#y)))
             }
             Expr::Match(it) => self.matching(it),
-            Expr::While(it) => self.scoped(|this| {
-                let bound = this.needed_bound(&it.attrs, span)?;
-                let name = it.label.as_ref().map(|label| label.name.clone());
-                this.labels.push(Label {
-                    name,
-                    is_loop: true,
-                });
-                let condition = this.expr(&it.cond)?;
-                this.labels.pop();
-                let (number, body) = this.labeled(it.label.as_ref(), true, &it.body)?;
-                let (label, [a, b]) = (&it.label, [condition.shadow, body.shadow]);
-                let [x, y] = [condition.tree, body.tree];
-                both(
-                    quote_spanned!(at=> #label while #a #b),
-                    quote!(E::While(#number, #bound, &#x, &#y)),
-                )
-            }),
+            Expr::While(it) => self.scoped(|this| this.while_loop(it, span)),
             Expr::Loop(it) => {
                 let (bound, label) = (self.needed_bound(&it.attrs, span)?, &it.label);
                 let (number, Both { shadow, tree }) =
@@ -102,35 +88,37 @@ impl Translator {
                     quote!(E::Return(&#tree)),
                 )
             }
-            Expr::Try(it) => {
-                let Both { shadow, tree } = self.expr(&it.expr)?;
-                let (internal, result) =
-                    (internal(span), quote_spanned!(at=> ::core::result::Result));
-                let failed = match self.owner {
-                    Owner::Function | Owner::Closure => {
-                        self.returned(quote_spanned!(at=> #internal::failed(_failure)), span)
-                    }
-                    Owner::Program { can_fail: true } => quote_spanned!(at=> #internal::any()),
-                    Owner::Program { can_fail: false } => {
-                        return refuse(
-                            it.question_token,
-                            "the program needs a result for a failed `?`: add `otherwise = ..` to `#[program]`, or use `let .. else`",
-                        );
-                    }
-                };
-                both(
-                    quote_spanned!(at=> (match #internal::branch(#shadow) {
-                        #result::Ok(value) => value,
-                        #result::Err(_failure) => return #failed,
-                    })),
-                    quote!(E::Try(&#tree)),
-                )
-            }
+            Expr::Try(it) => self.question_mark(it, span),
             _ => refuse(
                 expr,
                 "programs don't have this kind of expression: compute it in `build_time!(..)`",
             ),
         }
+    }
+
+    fn question_mark(&mut self, expr: &ExprTry, span: Span) -> Result<Both> {
+        let at = generated(span);
+        let Both { shadow, tree } = self.expr(&expr.expr)?;
+        let (internal, result) = (internal(span), quote_spanned!(at=> ::core::result::Result));
+        let failed = match self.owner {
+            Owner::Function | Owner::Closure => {
+                self.returned(quote_spanned!(at=> #internal::failed(_failure)), span)
+            }
+            Owner::Program { can_fail: true } => quote_spanned!(at=> #internal::any()),
+            Owner::Program { can_fail: false } => {
+                return refuse(
+                    expr.question_token,
+                    "the program needs a result for a failed `?`: add `otherwise = ..` to `#[program]`, or use `let .. else`",
+                );
+            }
+        };
+        both(
+            quote_spanned!(at=> (match #internal::branch(#shadow) {
+                #result::Ok(value) => value,
+                #result::Err(_failure) => return #failed,
+            })),
+            quote!(E::Try(&#tree)),
+        )
     }
 
     fn or_unit(&mut self, expr: &Option<Box<Expr>>) -> Result<Both> {
@@ -229,6 +217,24 @@ impl Translator {
         both(
             quote!(#match_ #shadow { #(#shadows)* }),
             quote!(E::Match(&#tree, &[#(#trees),*])),
+        )
+    }
+
+    fn while_loop(&mut self, expr: &ExprWhile, span: Span) -> Result<Both> {
+        let bound = self.needed_bound(&expr.attrs, span)?;
+        let name = expr.label.as_ref().map(|label| label.name.clone());
+        self.labels.push(Label {
+            name,
+            is_loop: true,
+        });
+        let condition = self.expr(&expr.cond)?;
+        self.labels.pop();
+        let (number, body) = self.labeled(expr.label.as_ref(), true, &expr.body)?;
+        let (label, [a, b]) = (&expr.label, [condition.shadow, body.shadow]);
+        let [x, y] = [condition.tree, body.tree];
+        both(
+            quote_spanned!(generated(span)=> #label while #a #b),
+            quote!(E::While(#number, #bound, &#x, &#y)),
         )
     }
 

@@ -115,18 +115,7 @@ impl Translator {
     fn unplaced(&mut self, expr: &Expr, span: Span) -> Result<Both> {
         let at = generated(span);
         if let Some((value, suffix)) = integer(expr) {
-            let (slot, ty) = match self.suffixes.get(suffix) {
-                Some(known) => known.clone(),
-                None => self.type_slot(span),
-            };
-            if !suffix.is_empty() {
-                self.suffixes.insert(suffix.to_owned(), (slot.clone(), ty));
-            }
-            let literal = bare(expr);
-            return both(
-                quote_spanned!(at=> #slot.number(#literal)),
-                quote!(E::Literal(#value, #ty)),
-            );
+            return self.number(bare(expr), value, suffix, span);
         }
         match expr {
             Expr::Lit(it) => match &it.lit {
@@ -140,18 +129,7 @@ impl Translator {
                 both(quote_spanned!(at=> (#shadow)), tree)
             }
             Expr::Path(it) => self.path(it, span),
-            Expr::Unary(it) => {
-                let (op, node) = match it.op {
-                    UnOp::Deref(_) => (it.op, quote!(Deref)),
-                    UnOp::Not(_) => (it.op, quote!(Not)),
-                    _ => (it.op, quote!(Negate)),
-                };
-                let Both { shadow, tree } = match op {
-                    UnOp::Deref(_) => self.expr(&it.expr)?,
-                    _ => self.checked("operand", &it.expr)?,
-                };
-                both(quote!(#op #shadow), quote!(E::#node(&#tree)))
-            }
+            Expr::Unary(it) => self.unary(it),
             Expr::Binary(it) => self.binary(it),
             Expr::Cast(it) if is_literal(&it.expr) => {
                 // rustc gives such a literal the type of the cast.
@@ -182,31 +160,8 @@ impl Translator {
                     quote!(E::Field(&#tree, #name)),
                 )
             }
-            Expr::Index(it) => {
-                let Both { shadow, tree } = self.expr(&it.expr)?;
-                let index = match bare(&it.index) {
-                    Expr::Range(range) => self.index_range(range)?,
-                    index => self.checked("index", index)?,
-                };
-                let (inner, number) = (index.shadow, index.tree);
-                both(
-                    quote_spanned!(at=> #shadow[#inner]),
-                    quote!(E::Index(&#tree, &#number)),
-                )
-            }
-            Expr::Reference(it) => {
-                let Both { mut shadow, tree } = self.expr(&it.expr)?;
-                let (mut and, mutable) = (it.and_token, it.mutability);
-                let is_mutable = mutable.is_some();
-                if !is_mutable && is_promoted(&it.expr) {
-                    let reference = checked("promoted", shadow, span);
-                    (and.span, shadow) = (at, quote_spanned!(at=> *#reference));
-                }
-                both(
-                    quote!(#and #mutable #shadow),
-                    quote!(E::Borrow(#is_mutable, &#tree)),
-                )
-            }
+            Expr::Index(it) => self.index(it, span),
+            Expr::Reference(it) => self.borrow(it, span),
             Expr::Tuple(it) => {
                 let (shadows, trees) = self.exprs(&it.elems)?;
                 both(
@@ -255,6 +210,35 @@ impl Translator {
             ),
             _ => self.control(expr, span),
         }
+    }
+
+    fn number(&mut self, literal: &Expr, value: i128, suffix: &str, span: Span) -> Result<Both> {
+        let (slot, ty) = match self.suffixes.get(suffix) {
+            Some(known) => known.clone(),
+            None => self.type_slot(span),
+        };
+        if !suffix.is_empty() {
+            self.suffixes.insert(suffix.to_owned(), (slot.clone(), ty));
+        }
+        both(
+            quote_spanned!(generated(span)=> #slot.number(#literal)),
+            quote!(E::Literal(#value, #ty)),
+        )
+    }
+
+    fn borrow(&mut self, expr: &syn::ExprReference, span: Span) -> Result<Both> {
+        let at = generated(span);
+        let Both { mut shadow, tree } = self.expr(&expr.expr)?;
+        let (mut and, mutable) = (expr.and_token, expr.mutability);
+        let is_mutable = mutable.is_some();
+        if !is_mutable && is_promoted(&expr.expr) {
+            let reference = checked("promoted", shadow, span);
+            (and.span, shadow) = (at, quote_spanned!(at=> *#reference));
+        }
+        both(
+            quote!(#and #mutable #shadow),
+            quote!(E::Borrow(#is_mutable, &#tree)),
+        )
     }
 
     fn path(&mut self, path: &ExprPath, span: Span) -> Result<Both> {
@@ -311,6 +295,19 @@ impl Translator {
             }
             _ => Ok(()),
         }
+    }
+
+    fn unary(&mut self, expr: &syn::ExprUnary) -> Result<Both> {
+        let (op, node) = match expr.op {
+            UnOp::Deref(_) => (expr.op, quote!(Deref)),
+            UnOp::Not(_) => (expr.op, quote!(Not)),
+            _ => (expr.op, quote!(Negate)),
+        };
+        let Both { shadow, tree } = match op {
+            UnOp::Deref(_) => self.expr(&expr.expr)?,
+            _ => self.checked("operand", &expr.expr)?,
+        };
+        both(quote!(#op #shadow), quote!(E::#node(&#tree)))
     }
 
     fn binary(&mut self, expr: &ExprBinary) -> Result<Both> {
@@ -375,6 +372,19 @@ impl Translator {
         let (Both { shadow, tree }, span) = (self.expr(expr)?, anchor(expr));
         let reference = checked(check, quote_spanned!(generated(span)=> &#shadow), span);
         both(quote_spanned!(generated(span)=> *#reference), tree)
+    }
+
+    fn index(&mut self, expr: &syn::ExprIndex, span: Span) -> Result<Both> {
+        let Both { shadow, tree } = self.expr(&expr.expr)?;
+        let index = match bare(&expr.index) {
+            Expr::Range(range) => self.index_range(range)?,
+            index => self.checked("index", index)?,
+        };
+        let (inner, number) = (index.shadow, index.tree);
+        both(
+            quote_spanned!(generated(span)=> #shadow[#inner]),
+            quote!(E::Index(&#tree, &#number)),
+        )
     }
 
     /// The range of a sub-slice.

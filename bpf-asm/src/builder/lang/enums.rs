@@ -159,19 +159,11 @@ impl Writer<'_> {
         (contents, failures)
     }
 
-    /// A method of an `Option` or a `Result`, whose own result is a `result`.
-    pub(super) fn of_option(
-        &mut self,
-        frame: &mut Frame<'_>,
-        method: Method,
-        result: Ty,
-        receiver: &Expr,
-        arguments: &[Expr],
-    ) -> Option<Ways> {
+    /// Rust reads the receiver before the arguments, which may change it.
+    fn read_receiver(&mut self, frame: &mut Frame<'_>, method: Method, receiver: &Expr) -> Ways {
         use Method as M;
         let ways = self.ways(frame, receiver);
-        // An argument may change the receiver, which Rust has read by then.
-        let mut ways = self.each(ways, |writer, value| {
+        self.each(ways, |writer, value| {
             let place = writer.referent(Place::Fixed(value))?;
             let exists = match method {
                 M::Filter | M::IsNone | M::IsSome | M::IsSomeAnd | M::OkOr => {
@@ -186,7 +178,20 @@ impl Writer<'_> {
                 writer.fail(NO_METHOD)
             };
             Some(writer.way(value?))
-        });
+        })
+    }
+
+    /// A method of an `Option` or a `Result`, whose own result is a `result`.
+    pub(super) fn of_option(
+        &mut self,
+        frame: &mut Frame<'_>,
+        method: Method,
+        result: Ty,
+        receiver: &Expr,
+        arguments: &[Expr],
+    ) -> Option<Ways> {
+        use Method as M;
+        let mut ways = self.read_receiver(frame, method, receiver);
         let mut default = Value::UNIT;
         if matches!(method, M::MapOr | M::OkOr | M::Or | M::UnwrapOr) {
             if arguments[0].is_constant() {
@@ -210,45 +215,8 @@ impl Writer<'_> {
             _ => {}
         }
         let closure = arguments.last().unwrap_or(&Expr::None);
-        let wrapped = |content| {
-            if let Ty::Option(_) = result {
-                Value::some(content)
-            } else {
-                Value::result(Ok(content))
-            }
-        };
         let mut all = self.each(contents, |writer, content| {
-            let value = match method {
-                M::AndThen | M::IsSomeAnd | M::MapOr => {
-                    return Some(writer.closure(frame, closure, vec![content]));
-                }
-                M::Filter => {
-                    let mut failed = Vec::new();
-                    let passed = writer.require_closure(
-                        frame,
-                        closure,
-                        Value::reference(Place::Fixed(content.clone())),
-                        true,
-                        &mut failed,
-                    );
-                    return Some(writer.either(
-                        passed.map(|()| wrapped(content)),
-                        failed,
-                        &Value::NONE,
-                    ));
-                }
-                M::Map => wrapped(writer.closure_value(frame, closure, vec![content])?),
-                M::Copied => {
-                    let place = writer.deref(Place::Fixed(content))?;
-                    wrapped(writer.read(&place)?)
-                }
-                M::IsOk | M::IsSome => Value::bool(true),
-                M::IsErr | M::IsNone => Value::bool(false),
-                M::Err => Value::NONE,
-                M::MapErr | M::Ok | M::OkOr | M::Or => wrapped(content),
-                _ => content,
-            };
-            Some(writer.way(value))
+            writer.of_content(frame, method, result, closure, content)
         });
         if method == M::Unwrap {
             self.panic_in(
@@ -278,6 +246,52 @@ impl Writer<'_> {
             Some(writer.way(value))
         }));
         Some(all)
+    }
+
+    /// What a method gives for the content of a `Some` or an `Ok`.
+    fn of_content(
+        &mut self,
+        frame: &mut Frame<'_>,
+        method: Method,
+        result: Ty,
+        closure: &Expr,
+        content: Value,
+    ) -> Option<Ways> {
+        use Method as M;
+        let wrapped = |content| {
+            if let Ty::Option(_) = result {
+                Value::some(content)
+            } else {
+                Value::result(Ok(content))
+            }
+        };
+        let value = match method {
+            M::AndThen | M::IsSomeAnd | M::MapOr => {
+                return Some(self.closure(frame, closure, vec![content]));
+            }
+            M::Filter => {
+                let mut failed = Vec::new();
+                let passed = self.require_closure(
+                    frame,
+                    closure,
+                    Value::reference(Place::Fixed(content.clone())),
+                    true,
+                    &mut failed,
+                );
+                return Some(self.either(passed.map(|()| wrapped(content)), failed, &Value::NONE));
+            }
+            M::Map => wrapped(self.closure_value(frame, closure, vec![content])?),
+            M::Copied => {
+                let place = self.deref(Place::Fixed(content))?;
+                wrapped(self.read(&place)?)
+            }
+            M::IsOk | M::IsSome => Value::bool(true),
+            M::IsErr | M::IsNone => Value::bool(false),
+            M::Err => Value::NONE,
+            M::MapErr | M::Ok | M::OkOr | M::Or => wrapped(content),
+            _ => content,
+        };
+        Some(self.way(value))
     }
 
     /// `try_into`, of an integer or a slice.

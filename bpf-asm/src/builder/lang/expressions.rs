@@ -93,16 +93,7 @@ impl Writer<'_> {
             Expr::Line(line, inner) => {
                 self.on_line(frame, line, |writer, frame| writer.ways(frame, inner))
             }
-            Expr::Compare(cmp @ (Cmp::Eq | Cmp::Ne), a, b) => {
-                let (a, b) = (self.value(frame, a)?, self.value(frame, b)?);
-                self.decide(cmp == Cmp::Eq, |writer, failed| {
-                    writer.require_equal(a, b, failed)
-                })
-            }
-            Expr::Compare(cmp, a, b) => {
-                let (a, b) = (self.number(frame, a)?, self.number(frame, b)?);
-                self.decide(true, |writer, failed| writer.require(cmp, a, b, failed))
-            }
+            Expr::Compare(cmp, a, b) => self.comparison(frame, cmp, a, b)?,
             Expr::And(a, b) | Expr::Or(a, b) => {
                 let is_or = matches!(expr, Expr::Or(..));
                 let (yes, no) = self.condition(frame, a);
@@ -118,19 +109,7 @@ impl Writer<'_> {
                     Some(writer.way(Value::Int(writer.not(int))))
                 })
             }
-            Expr::Try(inner) => {
-                let ways = self.ways(frame, inner);
-                let (some, mut failures) = self.split(ways);
-                if std::ptr::addr_eq(frame.written, self.program) {
-                    self.panic_in(
-                        failures.iter().map(|way| way.block).collect(),
-                        "add `otherwise = ..` to `#[program]`",
-                    );
-                } else {
-                    frame.returns.append(&mut failures);
-                }
-                some
-            }
+            Expr::Try(inner) => self.question_mark(frame, inner),
             Expr::Block(statements, value) => self.scoped(|writer| {
                 for statement in statements {
                     let ways = writer.ways(frame, statement);
@@ -144,36 +123,10 @@ impl Writer<'_> {
                 ways.append(&mut frame.jumps[label].breaks);
                 ways
             }
-            Expr::Let(pattern @ Pattern::Bind(_, _, _, Pattern::Any), value, None)
-                if value.is_plain_place() =>
-            {
-                let place = self.place(frame, value)?;
-                self.bind_copy(frame, pattern, &place)?;
-                self.way(Value::UNIT)
-            }
             Expr::Let(pattern, value, otherwise) => {
-                let ways = self.ways(frame, value);
-                let (matched, failed) = self.test(frame, pattern, ways, otherwise.is_none());
-                let failed = failed.into_iter().map(|way| way.block).collect();
-                if let Some(otherwise) = otherwise {
-                    let body = self.body;
-                    body.coldly(|| self.ways_after(frame, failed, otherwise));
-                } else {
-                    failed.into_iter().for_each(|block| self.impossible(block));
-                }
-                self.bind(frame, pattern, matched)?;
-                self.way(Value::UNIT)
+                self.let_statement(frame, pattern, value, otherwise)?
             }
-            Expr::Test(pattern, value) => {
-                let ways = self.ways(frame, value);
-                let (matched, mut all) = self.test(frame, pattern, ways, false);
-                all.iter_mut()
-                    .for_each(|way| way.value = Value::bool(false));
-                if self.bind(frame, pattern, matched).is_some() {
-                    all.append(&mut self.way(Value::bool(true)));
-                }
-                all
-            }
+            Expr::Test(pattern, value) => self.let_condition(frame, pattern, value),
             Expr::If(condition, then, otherwise) => {
                 let (yes, no) = self.condition(frame, condition);
                 let mut ways = self.ways_after(frame, yes, then);
@@ -229,6 +182,70 @@ impl Writer<'_> {
                 self.way(value)
             }
         })
+    }
+
+    fn comparison(&mut self, frame: &mut Frame<'_>, cmp: Cmp, a: &Expr, b: &Expr) -> Option<Ways> {
+        Some(if matches!(cmp, Cmp::Eq | Cmp::Ne) {
+            let (a, b) = (self.value(frame, a)?, self.value(frame, b)?);
+            self.decide(cmp == Cmp::Eq, |writer, failed| {
+                writer.require_equal(a, b, failed)
+            })
+        } else {
+            let (a, b) = (self.number(frame, a)?, self.number(frame, b)?);
+            self.decide(true, |writer, failed| writer.require(cmp, a, b, failed))
+        })
+    }
+
+    fn question_mark(&mut self, frame: &mut Frame<'_>, inner: &Expr) -> Ways {
+        let ways = self.ways(frame, inner);
+        let (some, mut failures) = self.split(ways);
+        if std::ptr::addr_eq(frame.written, self.program) {
+            self.panic_in(
+                failures.iter().map(|way| way.block).collect(),
+                "add `otherwise = ..` to `#[program]`",
+            );
+        } else {
+            frame.returns.append(&mut failures);
+        }
+        some
+    }
+
+    fn let_statement(
+        &mut self,
+        frame: &mut Frame<'_>,
+        pattern: &Pattern,
+        value: &Expr,
+        otherwise: Option<&Expr>,
+    ) -> Option<Ways> {
+        if let (Pattern::Bind(.., Pattern::Any), None) = (pattern, otherwise)
+            && value.is_plain_place()
+        {
+            let place = self.place(frame, value)?;
+            self.bind_copy(frame, pattern, &place)?;
+            return Some(self.way(Value::UNIT));
+        }
+        let ways = self.ways(frame, value);
+        let (matched, failed) = self.test(frame, pattern, ways, otherwise.is_none());
+        let failed = failed.into_iter().map(|way| way.block).collect();
+        if let Some(otherwise) = otherwise {
+            let body = self.body;
+            body.coldly(|| self.ways_after(frame, failed, otherwise));
+        } else {
+            failed.into_iter().for_each(|block| self.impossible(block));
+        }
+        self.bind(frame, pattern, matched)?;
+        Some(self.way(Value::UNIT))
+    }
+
+    fn let_condition(&mut self, frame: &mut Frame<'_>, pattern: &Pattern, value: &Expr) -> Ways {
+        let ways = self.ways(frame, value);
+        let (matched, mut all) = self.test(frame, pattern, ways, false);
+        all.iter_mut()
+            .for_each(|way| way.value = Value::bool(false));
+        if self.bind(frame, pattern, matched).is_some() {
+            all.append(&mut self.way(Value::bool(true)));
+        }
+        all
     }
 
     /// Writes an expression after these blocks, if there are any.

@@ -24,7 +24,6 @@ impl Writer<'_> {
         arguments: &[Expr],
     ) -> Option<Ways> {
         use Method as M;
-        let argument = arguments.first();
         match method {
             M::AndThen
             | M::Copied
@@ -79,52 +78,59 @@ impl Writer<'_> {
                 else {
                     return self.fail(NO_METHOD);
                 };
-                let number = self.number(frame, argument?)?;
+                let number = self.number(frame, &arguments[0])?;
                 let place = self.writable(place)?;
                 self.write(&place, Value::Int(self.cast(number, ty)))?;
                 Some(self.way(Value::UNIT))
             }
-            _ => {
-                let a = self.number(frame, receiver)?;
-                // Where Rust's own type lacks the method, rustc has found one of the author's traits.
-                let exists = match (method, a.ty.form) {
-                    (M::Get, form) => form == Form::Big,
-                    (M::ThenSome, form) => form == Form::Bool,
-                    (M::Abs, form) => form == Form::Signed,
-                    (M::DivCeil | M::IsMultipleOf, form) => form == Form::Unsigned,
-                    (M::IsAsciiDigit | M::ToAsciiLowercase, form) => {
-                        form == Form::Unsigned && a.ty.bytes == 1
-                    }
-                    (_, form) => {
-                        matches!(form, Form::Signed | Form::Unsigned)
-                            && !matches!(result, Ty::Ref(_))
-                    }
-                };
-                if !exists {
-                    return self.fail(NO_METHOD);
-                }
-                let mut failed = Vec::new();
-                if method == M::ThenSome {
-                    let content = self.value(frame, argument?)?;
-                    let holds = self.require_flag(a.operand, true, &mut failed);
-                    return Some(self.either(
-                        holds.map(|()| Value::some(content)),
-                        failed,
-                        &Value::NONE,
-                    ));
-                }
-                let b = argument.map_or(Some(a), |argument| self.number(frame, argument))?;
-                if method == M::Clamp {
-                    let most = self.number(frame, &arguments[1])?;
-                    let is_ordered = self.require(Cmp::Le, b, most, &mut failed);
-                    self.panic_in(failed, "these limits may be in the wrong order, and the program has no result for that: use `max` and `min`");
-                    is_ordered?;
-                    let raised = self.select(Cmp::Ge, [a, b], |_| a, |_| b)?;
-                    return self.of_integer(M::Min, raised, most);
-                }
-                self.of_integer(method, a, b)
-            }
+            _ => self.of_scalar(frame, method, result, receiver, arguments),
         }
+    }
+
+    /// A method of an integer or a `bool`.
+    fn of_scalar(
+        &mut self,
+        frame: &mut Frame<'_>,
+        method: Method,
+        result: Ty,
+        receiver: &Expr,
+        arguments: &[Expr],
+    ) -> Option<Ways> {
+        use Method as M;
+        let argument = arguments.first();
+        let a = self.number(frame, receiver)?;
+        // Where Rust's own type lacks the method, rustc has found one of the author's traits.
+        let exists = match (method, a.ty.form) {
+            (M::Get, form) => form == Form::Big,
+            (M::ThenSome, form) => form == Form::Bool,
+            (M::Abs, form) => form == Form::Signed,
+            (M::DivCeil | M::IsMultipleOf, form) => form == Form::Unsigned,
+            (M::IsAsciiDigit | M::ToAsciiLowercase, form) => {
+                form == Form::Unsigned && a.ty.bytes == 1
+            }
+            (_, form) => {
+                matches!(form, Form::Signed | Form::Unsigned) && !matches!(result, Ty::Ref(_))
+            }
+        };
+        if !exists {
+            return self.fail(NO_METHOD);
+        }
+        let mut failed = Vec::new();
+        if method == M::ThenSome {
+            let content = self.value(frame, argument?)?;
+            let holds = self.require_flag(a.operand, true, &mut failed);
+            return Some(self.either(holds.map(|()| Value::some(content)), failed, &Value::NONE));
+        }
+        let b = argument.map_or(Some(a), |argument| self.number(frame, argument))?;
+        if method == M::Clamp {
+            let most = self.number(frame, &arguments[1])?;
+            let is_ordered = self.require(Cmp::Le, b, most, &mut failed);
+            self.panic_in(failed, "these limits may be in the wrong order, and the program has no result for that: use `max` and `min`");
+            is_ordered?;
+            let raised = self.select(Cmp::Ge, [a, b], |_| a, |_| b)?;
+            return self.of_integer(M::Min, raised, most);
+        }
+        self.of_integer(method, a, b)
     }
 
     pub(super) fn of_integer(&mut self, method: Method, a: Int, b: Int) -> Option<Ways> {
@@ -164,20 +170,7 @@ impl Writer<'_> {
                     writer.require(Cmp::Lt, digit, ty.of(10), failed)
                 }));
             }
-            Method::ToAsciiLowercase => {
-                // Without a branch, since it is used in loops. The difference is negative for a capital.
-                let (letter, wide) = (self.compute(Op::Sub, a, ty.of(b'A'.into())), IntTy::U32);
-                let sign = self.compute(
-                    Op::Shr,
-                    self.compute(Op::Sub, self.cast(letter, wide), wide.of(26)),
-                    wide.of(8),
-                );
-                self.compute(
-                    Op::Or,
-                    a,
-                    self.cast(self.compute(Op::And, sign, wide.of(32)), ty),
-                )
-            }
+            Method::ToAsciiLowercase => self.lowercase(a),
             Method::Negate => self.compute(Op::Sub, ty.of(0), a),
             Method::SwapBytes => self.swap_bytes(a),
             Method::Min => {
@@ -207,18 +200,7 @@ impl Writer<'_> {
                 let below = self.compute(Op::Sub, a, ty.of(1));
                 self.count_ones(self.compute(Op::And, self.not(a), below))
             }
-            Method::RotateLeft | Method::RotateRight => {
-                let (x, back) = (self.bits_of(a), self.compute(Op::Sub, b.ty.of(0), b));
-                let [left, right] = if method == Method::RotateLeft {
-                    [b, back]
-                } else {
-                    [back, b]
-                };
-                // In this order the result can stay in the operand's register.
-                let low = self.compute(Op::Shr, x, right);
-                let high = self.compute(Op::Shl, x, left);
-                self.cast(self.compute(Op::Or, high, low), ty)
-            }
+            Method::RotateLeft | Method::RotateRight => self.rotated(method, a, b),
             Method::ToBeBytes | Method::ToLeBytes => {
                 let ordered = if method == Method::ToBeBytes {
                     self.swap_bytes(a)
@@ -309,6 +291,34 @@ impl Writer<'_> {
         }
         let value = self.join(ways)?;
         self.int(value)
+    }
+
+    fn lowercase(&self, a: Int) -> Int {
+        // Without a branch, since it is used in loops. The difference is negative for a capital.
+        let (letter, wide) = (self.compute(Op::Sub, a, a.ty.of(b'A'.into())), IntTy::U32);
+        let sign = self.compute(
+            Op::Shr,
+            self.compute(Op::Sub, self.cast(letter, wide), wide.of(26)),
+            wide.of(8),
+        );
+        self.compute(
+            Op::Or,
+            a,
+            self.cast(self.compute(Op::And, sign, wide.of(32)), a.ty),
+        )
+    }
+
+    fn rotated(&self, method: Method, a: Int, b: Int) -> Int {
+        let (x, back) = (self.bits_of(a), self.compute(Op::Sub, b.ty.of(0), b));
+        let [left, right] = if method == Method::RotateLeft {
+            [b, back]
+        } else {
+            [back, b]
+        };
+        // In this order the result can stay in the operand's register.
+        let low = self.compute(Op::Shr, x, right);
+        let high = self.compute(Op::Shl, x, left);
+        self.cast(self.compute(Op::Or, high, low), a.ty)
     }
 
     fn count_ones(&self, int: Int) -> Int {

@@ -1,5 +1,6 @@
 //! The code of patterns and of `match`.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::tree::{Arm, Cmp, Expr, Pattern};
@@ -188,29 +189,8 @@ impl Writer<'_> {
                 )]);
             }
             Pattern::Tuple(parts) => {
-                let count = match (subject.place.ty(), subject.place.names()) {
-                    (Some(Ty::Struct { members, .. }), _) => members.len(),
-                    (_, Some(names)) => names.parts.len(),
-                    _ => subject.place.clone().parts().len(),
-                };
-                let rest = parts.iter().position(Pattern::is_rest).unwrap_or(count);
-                let others = parts
-                    .iter()
-                    .enumerate()
-                    .filter(|(number, _)| *number != rest);
-                return others
-                    .map(|(number, part)| {
-                        let number = if number < rest {
-                            number
-                        } else {
-                            number + count - parts.len()
-                        };
-                        Some((
-                            part,
-                            at(self.field(subject.place.clone(), &number.to_string())?),
-                        ))
-                    })
-                    .collect();
+                let places = self.numbered_fields(&subject.place, parts)?;
+                return Some(parts.iter().zip(places.into_iter().map(at)).collect());
             }
             Pattern::Fields(names, parts) => {
                 let fields = names
@@ -254,27 +234,61 @@ impl Writer<'_> {
                 }
             }
             Pattern::Equal(_) | Pattern::Range(..) if subject.is_sure => {}
-            Pattern::Equal(ref constant) => {
-                let value = self.read(&subject.place)?;
-                let constant = self.referent(Place::Fixed(limit(frame, constant, &value)))?;
-                let constant = self.read(&constant)?;
-                self.require_equal(value, constant, failed)?;
-            }
-            Pattern::Range(ref start, ref end, is_inclusive) => {
-                let value = self.read(&subject.place)?;
-                let below = if is_inclusive { Cmp::Le } else { Cmp::Lt };
-                for (cmp, bound) in [(Cmp::Ge, start), (below, end)] {
-                    if let Some(bound) = bound {
-                        let (int, bound) = (
-                            self.int(value.clone())?,
-                            self.int(limit(frame, bound, &value))?,
-                        );
-                        self.require(cmp, int, bound, failed)?;
-                    }
-                }
+            Pattern::Equal(_) | Pattern::Range(..) => {
+                self.require_constants(frame, pattern, &subject.place, failed)?
             }
         }
         Some(Vec::new())
+    }
+
+    /// Goes on where a place matches a constant or a range.
+    fn require_constants(
+        &mut self,
+        frame: &Frame<'_>,
+        pattern: &Pattern,
+        place: &Place,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<()> {
+        let value = self.read(place)?;
+        match pattern {
+            Pattern::Equal(constant) => {
+                let constant = self.referent(Place::Fixed(limit(frame, constant, &value)))?;
+                let constant = self.read(&constant)?;
+                self.require_equal(value, constant, failed)
+            }
+            Pattern::Range(start, end, is_inclusive) => {
+                let (int, below) = (
+                    self.int(value.clone())?,
+                    if *is_inclusive { Cmp::Le } else { Cmp::Lt },
+                );
+                for (cmp, bound) in [(Cmp::Ge, start), (below, end)] {
+                    if let Some(bound) = bound {
+                        let bound = self.int(limit(frame, bound, &value))?;
+                        self.require(cmp, int, bound, failed)?;
+                    }
+                }
+                Some(())
+            }
+            _ => unreachable!("`step` passes only these"),
+        }
+    }
+
+    /// A place for each pattern of a tuple, or of a tuple struct.
+    fn numbered_fields(&mut self, whole: &Place, parts: &[Pattern]) -> Option<Vec<Place>> {
+        let count = match (whole.ty(), whole.names()) {
+            (Some(Ty::Struct { members, .. }), _) => members.len(),
+            (_, Some(names)) => names.parts.len(),
+            _ => whole.clone().parts().len(),
+        };
+        let rest = parts.iter().position(Pattern::is_rest).unwrap_or(count);
+        let places = (0..parts.len()).map(|number| match number.cmp(&rest) {
+            Ordering::Less => self.field(whole.clone(), &number.to_string()),
+            Ordering::Equal => Some(Place::Fixed(Value::UNIT)),
+            Ordering::Greater => {
+                self.field(whole.clone(), &(number + count - parts.len()).to_string())
+            }
+        });
+        places.collect()
     }
 
     /// Goes on where an array or a slice has the length for these patterns, with a place for each.

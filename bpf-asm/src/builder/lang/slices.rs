@@ -365,18 +365,6 @@ impl Writer<'_> {
         let argument = self.referent(Place::Fixed(
             arguments.first().cloned().unwrap_or(Value::UNIT),
         ))?;
-        // These would call the element's own `eq` or `clone`.
-        if matches!(
-            method,
-            Method::Contains
-                | Method::EndsWith
-                | Method::Fill
-                | Method::StartsWith
-                | Method::StripPrefix
-        ) && !matches!(sequence.element_ty(), Some(Ty::Int(_)))
-        {
-            return self.fail("programs have this method for slices of integers only: use a loop");
-        }
         Some(match method {
             Method::Len => Value::Int(IntTy::U64.with(len)),
             Method::AsSlice => Value::reference(sequence.clone()),
@@ -415,6 +403,40 @@ impl Writer<'_> {
                 let middle = self.int(arguments[0].clone())?.operand;
                 pair(self.halves(sequence, middle, failed)?)
             }
+            Method::Contains
+            | Method::EndsWith
+            | Method::Fill
+            | Method::StartsWith
+            | Method::StripPrefix => self.of_integers(method, sequence, argument, failed)?,
+            Method::CopyFromSlice => self
+                .copy_slice(sequence, &argument, failed)
+                .map(|()| Value::UNIT)?,
+            Method::Swap => {
+                let mut element = |index: &Value| {
+                    let index = Selection::One(self.int(index.clone())?.operand);
+                    self.selected(sequence, index, failed)
+                };
+                let (a, b) = (element(&arguments[0])?, element(&arguments[1])?);
+                let first = self.read(&a)?;
+                self.transfer(&a, &b)?;
+                self.write(&b, first).map(|()| Value::UNIT)?
+            }
+            _ => unreachable!("`Writer::method` passes only these"),
+        })
+    }
+
+    /// The same for the methods that would call another element's own `eq` or `clone`.
+    fn of_integers(
+        &mut self,
+        method: Method,
+        sequence: &Place,
+        argument: Place,
+        failed: &mut Vec<BlockId>,
+    ) -> Option<Value> {
+        let (Some(Ty::Int(_)), Some(len)) = (sequence.element_ty(), sequence.len()) else {
+            return self.fail("programs have this method for slices of integers only: use a loop");
+        };
+        Some(match method {
             Method::StartsWith | Method::EndsWith | Method::StripPrefix => {
                 let count = self.at_most(argument.len()?, len, failed)?;
                 let rest = self.difference(len, count);
@@ -434,7 +456,7 @@ impl Writer<'_> {
                 }
             }
             Method::Contains => {
-                let wanted = self.int(arguments[0].clone())?;
+                let wanted = self.int(Value::reference(argument))?;
                 self.for_each_index(len, |writer, index| {
                     let element = Value::reference(writer.nth(sequence, index)?);
                     let element = writer.int(element)?;
@@ -449,20 +471,7 @@ impl Writer<'_> {
                 })?;
                 Value::UNIT
             }
-            Method::CopyFromSlice => self
-                .copy_slice(sequence, &argument, failed)
-                .map(|()| Value::UNIT)?,
-            Method::Swap => {
-                let mut element = |index: &Value| {
-                    let index = Selection::One(self.int(index.clone())?.operand);
-                    self.selected(sequence, index, failed)
-                };
-                let (a, b) = (element(&arguments[0])?, element(&arguments[1])?);
-                let first = self.read(&a)?;
-                self.transfer(&a, &b)?;
-                self.write(&b, first).map(|()| Value::UNIT)?
-            }
-            _ => unreachable!("`Writer::method` passes only these"),
+            _ => unreachable!("`unless_failed` passes only these"),
         })
     }
 }
