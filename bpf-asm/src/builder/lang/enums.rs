@@ -241,6 +241,10 @@ impl Writer<'_> {
                 M::Ok => Value::NONE,
                 M::OkOr => Value::result(Err(default.clone())),
                 M::MapOr | M::Or | M::UnwrapOr => default.clone(),
+                M::UnwrapOrDefault => match result {
+                    Ty::Int(ty) => Value::Int(ty.of(0)),
+                    _ => return writer.fail("only integers have this: use `unwrap_or`"),
+                },
                 _ => failure,
             };
             Some(writer.way(value))

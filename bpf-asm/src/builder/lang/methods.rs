@@ -4,7 +4,7 @@ use super::tree::{Cmp, Concrete, Expr, Method, Op};
 use super::value::{Chunk, Form, Int, IntTy, Ty, Value};
 use super::writer::{Frame, NO_METHOD, Ways, Writer};
 use crate::builder::Val;
-use crate::builder::ir::Operand;
+use crate::builder::ir::{BlockId, Operand};
 
 impl Writer<'_> {
     /// A type parameter has only the methods of traits.
@@ -42,6 +42,7 @@ impl Writer<'_> {
             | M::Or
             | M::Unwrap
             | M::UnwrapOr
+            | M::UnwrapOrDefault
             | M::UnwrapOrElse => self.of_option(frame, method, result, receiver, arguments),
             M::AsSlice
             | M::Contains
@@ -223,12 +224,15 @@ impl Writer<'_> {
     fn partial(&mut self, method: Method, a: Int, b: Int) -> Option<Ways> {
         let (ty, mut failed) = (a.ty, Vec::new());
         let adds = matches!(method, Method::CheckedAdd | Method::SaturatingAdd);
+        let multiplies = matches!(method, Method::CheckedMul | Method::SaturatingMul);
         let result = if matches!(method, Method::Ilog2 | Method::CheckedIlog2) {
             self.require(Cmp::Gt, a, ty.of(0), &mut failed).map(|()| {
                 // Half the number has as many bits as the logarithm says.
                 let log = self.bit_length(self.compute(Op::Shr, a, ty.of(1)));
                 self.compute(Op::And, log, log.ty.of((ty.bits() - 1).into()))
             })
+        } else if multiplies {
+            self.product(a, b, &mut failed)
         } else {
             let result = self.compute(if adds { Op::Add } else { Op::Sub }, a, b);
             let fits = match (ty.is_signed(), adds) {
@@ -244,7 +248,7 @@ impl Writer<'_> {
         };
         let is_checked = matches!(
             method,
-            Method::CheckedAdd | Method::CheckedSub | Method::CheckedIlog2
+            Method::CheckedAdd | Method::CheckedSub | Method::CheckedMul | Method::CheckedIlog2
         );
         let value = result.map(|it| {
             if is_checked {
@@ -264,14 +268,35 @@ impl Writer<'_> {
             );
         } else if self.join_blocks(failed).is_some() {
             let (least, most) = (ty.of(ty.range().0), ty.of(ty.range().1));
-            let limit = match (ty.is_signed(), adds) {
-                (true, _) => self.select(Cmp::Lt, [a, ty.of(0)], |_| least, |_| most)?,
+            let limit = match (ty.is_signed(), adds || multiplies) {
+                (true, _) => {
+                    let sign = if multiplies {
+                        self.compute(Op::Xor, a, b)
+                    } else {
+                        a
+                    };
+                    self.select(Cmp::Lt, [sign, ty.of(0)], |_| least, |_| most)?
+                }
                 (false, true) => most,
                 (false, false) => least,
             };
             ways.append(&mut self.way(Value::Int(limit)));
         }
         Some(ways)
+    }
+
+    /// Goes on where a product fits its type. A division then undoes it.
+    fn product(&mut self, a: Int, b: Int, failed: &mut Vec<BlockId>) -> Option<Int> {
+        let (ty, product) = (a.ty, self.compute(Op::Mul, a, b));
+        if ty.is_signed() {
+            // For the least number and -1, the division overflows too.
+            let from_least = self.compute(Op::Xor, a, ty.of(ty.range().0));
+            let from_both = self.compute(Op::Or, from_least, self.not(b));
+            self.require(Cmp::Ne, from_both, ty.of(0), failed)?;
+        }
+        let quotient = |writer: &Self| writer.compute(Op::Div, product, b);
+        let undone = self.select(Cmp::Eq, [b, ty.of(0)], |_| a, quotient)?;
+        self.require(Cmp::Eq, undone, a, failed).map(|()| product)
     }
 
     /// The number of `then` if the comparison holds, else that of `otherwise`.

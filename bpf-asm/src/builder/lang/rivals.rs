@@ -26,14 +26,14 @@ macro_rules! methods {
     };
 }
 methods! {
-    abs abs_diff all and_then any as_slice checked_add checked_ilog2 checked_sub chunks_exact contains copied
-    copy_from_slice count_ones div_ceil ends_with err expect fill filter find first first_chunk get get_mut ilog2
-    is_ascii_digit is_empty is_err is_multiple_of is_none is_ok is_some is_some_and iter iter_mut last leading_zeros
-    len map map_err map_or ok ok_or or position rotate_left rotate_right saturating_add saturating_sub set split_at
-    split_at_checked split_at_mut split_first split_first_chunk starts_with strip_prefix swap swap_bytes then_some
-    to_ascii_lowercase to_be to_be_bytes to_le_bytes to_ne_bytes trailing_zeros unwrap unwrap_or unwrap_or_else
-    windows wrapping_abs wrapping_add wrapping_div wrapping_mul wrapping_neg wrapping_rem wrapping_shl wrapping_shr
-    wrapping_sub
+    abs abs_diff all and_then any as_slice checked_add checked_ilog2 checked_mul checked_sub chunks_exact contains
+    copied copy_from_slice count_ones div_ceil ends_with err expect fill filter find first first_chunk get get_mut
+    ilog2 is_ascii_digit is_empty is_err is_multiple_of is_none is_ok is_some is_some_and iter iter_mut last
+    leading_zeros len map map_err map_or ok ok_or or position rotate_left rotate_right saturating_add saturating_mul
+    saturating_sub set split_at split_at_checked split_at_mut split_first split_first_chunk starts_with strip_prefix
+    swap swap_bytes then_some to_ascii_lowercase to_be to_be_bytes to_le_bytes to_ne_bytes trailing_zeros unwrap
+    unwrap_or unwrap_or_default unwrap_or_else windows wrapping_abs wrapping_add wrapping_div wrapping_mul
+    wrapping_neg wrapping_rem wrapping_shl wrapping_shr wrapping_sub
 }
 impl<T> ProgramsRunTheBuiltInMethodSoRenameYours for T {}
 

@@ -164,6 +164,7 @@ pub enum Method {
     AsSlice,
     CheckedAdd,
     CheckedIlog2,
+    CheckedMul,
     CheckedSub,
     Clamp,
     Contains,
@@ -207,6 +208,7 @@ pub enum Method {
     RotateLeft,
     RotateRight,
     SaturatingAdd,
+    SaturatingMul,
     SaturatingSub,
     Set,
     Shl,
@@ -229,6 +231,7 @@ pub enum Method {
     TryInto,
     Unwrap,
     UnwrapOr,
+    UnwrapOrDefault,
     UnwrapOrElse,
 }
 
