@@ -87,12 +87,12 @@ pub use crate::builder::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::builder::lang::bridge::{Lift, Lower};
-    pub use crate::builder::lang::callee::{Callee, Item, Receiver, Written};
+    pub use crate::builder::lang::callee::{Callee, Item, Items, Receiver};
     pub use crate::builder::lang::hooks::build;
     pub use crate::builder::lang::log::{message, printable};
     pub use crate::builder::lang::rivals::{ProgramsRunTheBuiltInMethodSoRenameYours, rivalry};
     pub use crate::builder::lang::shadow::*;
-    pub use crate::builder::lang::tree::*;
+    pub use crate::builder::lang::text::Text;
     pub use crate::builder::lang::types::Stored;
     pub use crate::builder::lang::value::{Member, Names, Ty, Value};
 }

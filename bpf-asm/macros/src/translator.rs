@@ -2,16 +2,16 @@
 
 use std::collections::HashMap;
 
-use proc_macro2::{Ident, Span, TokenStream};
+use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
-use syn::{Error, Lifetime, Result};
+use syn::{Error, Lifetime, LitStr, Result};
 
 /// The two translations of a piece of syntax.
 pub(crate) struct Both {
     /// Rust for rustc to check.
     pub(crate) shadow: TokenStream,
-    /// An expression of the types in `bpf_asm::lang::internal`.
+    /// An expression of the types in `bpf-asm`'s `tree.rs`. `E` stands for `Expr`, and `P` for `Pattern`.
     pub(crate) tree: TokenStream,
 }
 
@@ -65,8 +65,8 @@ pub(crate) struct Translator {
     slots: Vec<Ident>,
     /// What the tree refers to by number: types, values of build time, and callees.
     items: Vec<TokenStream>,
-    /// A span on each line that has code.
-    lines: Vec<Span>,
+    /// Each line that has code, and a span on it.
+    lines: Vec<(usize, Span)>,
     /// The number in `lines` of the expression around the current one.
     line: Option<usize>,
 }
@@ -138,10 +138,10 @@ impl Translator {
         span: Span,
         translate: impl FnOnce(&mut Self) -> Result<Both>,
     ) -> Result<Both> {
-        let line = |span: &Span| span.unwrap().line();
-        let known = self.lines.iter().position(|it| line(it) == line(&span));
+        let line = span.unwrap().line();
+        let known = self.lines.iter().position(|(other, _)| *other == line);
         let number = known.unwrap_or_else(|| {
-            self.lines.push(span);
+            self.lines.push((line, span));
             self.lines.len() - 1
         });
         let outer = self.line.replace(number);
@@ -173,25 +173,48 @@ impl Translator {
         let (slots, items, variables) = (&self.slots, &self.items, self.variables);
         let is_generic = self.is_generic;
         let lines = self.lines.iter();
-        let lines = lines.map(|line| quote_spanned!(*line=> ::core::panic::Location::caller()));
-        let written = quote! {
-            #internal::Written {
-                tree: {
-                    #[allow(unused_imports)]
-                    use #internal::{Adapter, Arm, Cmp, Consumer, Expr as E, Method, Op, Pattern as P, Source, Tree};
-                    const TREE: Tree = Tree {
-                        parameters: &[#(#parameters),*],
-                        variables: #variables,
-                        is_generic: #is_generic,
-                        body: &#body,
-                    };
-                    TREE
-                },
-                items: ::std::vec![#(#items),*],
-                lines: ::std::vec![#(#lines),*],
-            }
-        };
+        let lines =
+            lines.map(|(_, span)| quote_spanned!(*span=> ::core::panic::Location::caller()));
+        let (mut text, list) = (String::new(), Ident::new("items", Span::mixed_site()));
+        spell(
+            quote!([#(#parameters)*] #variables #is_generic #body),
+            &mut text,
+        );
+        let written = quote! {{
+            let mut #list = #internal::Items::EMPTY;
+            #(#internal::Items::add(&mut #list, #items);)*
+            #list.written({ static TEXT: #internal::Text = #internal::Text::new(#text); &TEXT }, &[#(#lines),*])
+        }};
         (quote!(#(let #slots = #internal::Slot::EMPTY;)*), written)
+    }
+}
+
+/// Writes a tree as the words that `Text` reads: variants, literals, and a `]` at the end of each list.
+fn spell(tree: TokenStream, text: &mut String) {
+    let mut last = text.len();
+    for token in tree {
+        match token {
+            TokenTree::Group(group) => {
+                spell(group.stream(), text);
+                if group.delimiter() == Delimiter::Bracket {
+                    *text += "] ";
+                }
+            }
+            // The word before `::` is a type, which the reader knows.
+            TokenTree::Punct(sign) if sign.as_char() == ':' => text.truncate(last),
+            TokenTree::Punct(sign) if sign.as_char() == '-' => text.push('-'),
+            TokenTree::Punct(_) => {}
+            word => {
+                last = text.len();
+                let spelled = word.to_string();
+                // A name in quotes may have escapes.
+                let name = spelled
+                    .starts_with('"')
+                    .then(|| syn::parse2::<LitStr>(word.into()).ok());
+                *text += &name.flatten().map_or(spelled, |name| name.value());
+                text.push(' ');
+            }
+        }
     }
 }
 

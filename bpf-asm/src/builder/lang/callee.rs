@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::mem::ManuallyDrop;
 
+use super::text::Text;
 use super::tree::{Expr, Tree};
 use super::types::Typed;
 use super::value::{Place, Ty, Value};
@@ -61,9 +63,28 @@ pub enum Item<'a> {
 
 /// A function in Rust.
 pub struct Written<'a> {
-    pub tree: Tree,
-    pub items: Vec<Item<'a>>,
-    pub lines: Vec<At>,
+    pub(super) tree: Tree,
+    pub(super) items: Vec<Item<'a>>,
+    pub(super) lines: Vec<At>,
+}
+
+/// The items of a function so far. With a destructor, rustc would compile a path for unwinding after each of them.
+pub struct Items<'a>(ManuallyDrop<Vec<Item<'a>>>);
+
+impl<'a> Items<'a> {
+    pub const EMPTY: Items<'a> = Items(ManuallyDrop::new(Vec::new()));
+
+    pub fn add(&mut self, item: Item<'a>) {
+        self.0.push(item);
+    }
+
+    pub fn written(self, text: &Text, lines: &[At]) -> Written<'a> {
+        Written {
+            tree: text.tree(),
+            items: ManuallyDrop::into_inner(self.0),
+            lines: lines.into(),
+        }
+    }
 }
 
 /// How a method takes `self`.
