@@ -40,6 +40,7 @@ pub(crate) mod rivals;
 pub(crate) mod shadow;
 mod slices;
 pub(crate) mod special_maps;
+mod spills;
 pub(crate) mod text;
 pub(crate) mod timers;
 mod tree;

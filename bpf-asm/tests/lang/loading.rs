@@ -26,6 +26,32 @@ fn a_packet_array_is_indexed_by_a_header_length() {
 }
 
 #[test]
+fn a_stack_array_is_read_after_a_store_that_may_reach_a_part_of_a_slot() {
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>, initial: u8, case: u8) -> u32 {
+        let (mut bytes, at) = ([initial; 16], *ctx.packet::<u8>(0)? as usize & 3);
+        match case {
+            0 => {}
+            1 => bytes = *ctx.packet(0)?,
+            2 => bytes[0] = 5,
+            3 => {
+                for number in 0..2 {
+                    bytes[8 * number..][..2].copy_from_slice(&[1, 2]);
+                }
+            }
+            _ => bytes[..9].fill(2),
+        }
+        bytes[1 + at] = 7;
+        bytes[9 + at] = 9;
+        bytes.iter().map(|byte| u32::from(*byte)).sum()
+    }
+    for (case, sums) in (0..).zip([[16, 30], [18, 18], [21, 34], [22, 32], [32, 38]]) {
+        let sum = |initial| super::verdicts(it(initial, case).unwrap(), [&[2]])[0];
+        assert_eq!([0, 1].map(sum), sums);
+    }
+}
+
+#[test]
 fn arrays_and_strings_of_a_tracepoint_are_read() {
     #[program(Tracepoint(""), otherwise = 0)]
     fn it(ctx: &Ctx<Tracepoint>) -> u32 {

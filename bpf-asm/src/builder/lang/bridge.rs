@@ -1,6 +1,6 @@
 //! Values on their way to the builder and back, for `builder!` and for this crate's own functions.
 
-use super::copies::Region;
+use super::copies::{MOST_BUFFERED_BYTES, Region};
 use super::hooks::Ctx;
 use super::references::Kinds;
 use super::types::{Be16, Be32, Be64, Data};
@@ -149,9 +149,7 @@ impl<'f> Writer<'f> {
         buffer: impl FnOnce(&Self, Ty) -> Memory,
     ) -> Option<Memory> {
         let place = match self.referent(Place::Fixed(reference.clone()))? {
-            place @ Place::Memory(Memory {
-                kinds: Kinds::OWN, ..
-            }) => place,
+            place @ Place::Memory(memory) if memory.kinds.is_own() => place,
             place => Place::Fixed(self.read(&place)?),
         };
         self.memory(&place, buffer)
@@ -161,7 +159,13 @@ impl<'f> Writer<'f> {
     pub(super) fn argument(&mut self, reference: &Value, is_value: bool) -> Option<Arg> {
         let buffer =
             |writer: &Self, ty: Ty| stack(ty, writer.body.key_buffer(ty.bytes() as u32, is_value));
-        let memory = self.readable(reference, buffer)?;
+        let mut memory = self.readable(reference, buffer)?;
+        // Linux 6.1 takes no key or value from a ring record.
+        if memory.kinds == Kinds::RECORD && memory.ty.bytes() <= MOST_BUFFERED_BYTES {
+            let copy = buffer(self, memory.ty);
+            self.copy(copy, memory)?;
+            memory = copy;
+        }
         Some(Arg::Address(memory.base, memory.offset))
     }
 
@@ -175,7 +179,7 @@ impl<'f> Writer<'f> {
     /// for a helper so does the packet.
     pub(super) fn lend(&mut self, reference: &Value, is_for_helper: bool) -> Option<Memory> {
         match self.referent(Place::Fixed(reference.clone()))? {
-            Place::Memory(memory) if memory.kinds == Kinds::OWN || !is_for_helper => {
+            Place::Memory(memory) if memory.kinds.is_own() || !is_for_helper => {
                 self.accesses.write(&Place::Memory(memory));
                 Some(memory)
             }

@@ -106,6 +106,7 @@ impl Writer<'_> {
     pub(super) fn finish(&mut self) -> Learned {
         self.check_long_copies();
         self.discard_at_panics();
+        self.avoid_spills();
         std::mem::take(&mut self.learned)
     }
 }

@@ -1,7 +1,6 @@
 //! Calls of helpers, from a description of their arguments and their result.
 
 use super::bridge::Lift;
-use super::references::Kinds;
 use super::value::{IntTy, Place, Slice, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::Val;
@@ -155,7 +154,7 @@ impl Writer<'_> {
                 Operand::Const(memory.ty.bytes() as u64),
             ));
         };
-        if memory.kinds != Kinds::OWN {
+        if !memory.kinds.is_own() {
             return self.fail("a helper takes a slice only on the stack, in a map or in a ring record: copy it to an array first");
         }
         let (furthest, longest) = (self.body.max(start), self.body.max(len));

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
 use super::copies::Region;
+use super::references::Kinds;
 use super::types::Data;
 use super::value::{Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
@@ -79,7 +80,10 @@ impl Writer<'_> {
         let (at, number) = (body.here(), body.state.borrow().records.len());
         body.state.borrow_mut().records.push((at, record));
         body.emit(Op::OpenRecord(number));
-        Memory::new(ty, Region::Record(record), Base::Reg(record), 0)
+        Memory {
+            kinds: Kinds::RECORD,
+            ..Memory::new(ty, Region::Record(record), Base::Reg(record), 0)
+        }
     }
 
     pub(super) fn close(&mut self, helper: u32, record: &Value, flags: &Value) -> Option<Ways> {

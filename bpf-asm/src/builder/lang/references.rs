@@ -30,6 +30,12 @@ impl Kinds {
     pub(super) const KERNEL: Kinds = Kinds(16);
     /// The same, at an address that is a pointer to the verifier.
     const KERNEL_POINTER: Kinds = Kinds(16 | 32);
+    /// The own memory is a ring record on some path.
+    pub(super) const RECORD: Kinds = Kinds(1 | 64);
+
+    pub(super) fn is_own(self) -> bool {
+        self == Kinds::OWN || self == Kinds::RECORD
+    }
 
     pub(super) fn has(self, kind: Kinds) -> bool {
         self.0 & kind.0 != 0
