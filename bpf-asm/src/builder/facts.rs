@@ -130,10 +130,13 @@ impl<'f, S> Remote<'f, S> {
         let (word, failed) = self.integer_word(access);
         let bits = field_bits(word, access);
         let right = field_fact(body, access, FieldFact::RightShift);
-        let value = Var::new(body, (bits >> right).used());
-        let (signed, join) = (body.block(), body.block());
+        let value = Var::new(body, bits.used());
+        let (unsigned, signed, join) = (body.block(), body.block(), body.block());
         let is_signed = field_fact(body, access, FieldFact::Signed).ne(0);
-        is_signed.branch(signed, join);
+        is_signed.branch(signed, unsigned);
+        body.begin(unsigned);
+        value.set(bits >> right);
+        body.jump(join);
         body.begin(signed);
         value.set((bits.cast::<i64>() >> right.cast::<i64>()).cast::<u64>());
         body.jump(join);
