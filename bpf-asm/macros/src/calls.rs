@@ -7,7 +7,7 @@ use syn::{Expr, ExprCall, Result};
 use crate::expression::{bare, both, option};
 use crate::translator::{Both, Translator, generated, refuse};
 
-const INTEGERS: &[&str] = &[
+pub(crate) const INTEGERS: &[&str] = &[
     "u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize",
 ];
 const ORDERED: &[&str] = &["Be16", "Be32", "Be64", "U16", "U32", "U64"];

@@ -6,6 +6,7 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{BinOp, Expr, ExprBinary, ExprPath, ExprRange, Lit, Member, Result, UnOp};
 
+use crate::calls::INTEGERS;
 use crate::translator::{Both, Translator, generated, internal, refuse, unzip};
 
 /// The expression inside parentheses.
@@ -35,6 +36,11 @@ fn is_promoted(expr: &Expr) -> bool {
         }
         other => integer(other).is_some(),
     }
+}
+
+fn is_arithmetic(op: BinOp) -> bool {
+    let text = op.to_token_stream().to_string();
+    ["+", "-", "*", "/", "%", "&", "|", "^", "<<", ">>"].contains(&text.as_str())
 }
 
 /// The token whose line an expression's own instructions belong to.
@@ -108,7 +114,18 @@ impl Translator {
     /// An expression whose type has to pass `check`, an identity function with a bound.
     pub(crate) fn checked(&mut self, check: &str, expr: &Expr) -> Result<Both> {
         let Both { shadow, tree } = self.expr(bare(expr))?;
-        let shadow = checked(check, shadow, anchor(expr));
+        // rustc is faster without the checks that can't fail.
+        let shadow = match bare(expr) {
+            _ if !matches!(check, "castable" | "comparable" | "operand") => {
+                checked(check, shadow, anchor(expr))
+            }
+            Expr::Cast(_) => shadow,
+            Expr::Lit(_) if integer(expr).is_some() => shadow,
+            Expr::Binary(it) if is_arithmetic(it.op) && !self.is_generic => {
+                quote_spanned!(generated(anchor(expr))=> (#shadow))
+            }
+            _ => checked(check, shadow, anchor(expr)),
+        };
         Ok(Both { shadow, tree })
     }
 
@@ -141,7 +158,7 @@ impl Translator {
             }
             Expr::Cast(it) => {
                 let Both { shadow, tree } = self.checked("castable", &it.expr)?;
-                let ((slot, ty), to, as_) = (self.type_slot(span), &it.ty, it.as_token);
+                let ((slot, ty), to, as_) = (self.cast_slot(&it.ty, span), &it.ty, it.as_token);
                 both(
                     quote_spanned!(at=> #slot.number(#shadow #as_ #to)),
                     quote!(E::Cast(&#tree, #ty)),
@@ -213,17 +230,23 @@ impl Translator {
     }
 
     fn number(&mut self, literal: &Expr, value: i128, suffix: &str, span: Span) -> Result<Both> {
-        let (slot, ty) = match self.suffixes.get(suffix) {
-            Some(known) => known.clone(),
-            None => self.type_slot(span),
+        let (slot, ty) = match suffix {
+            "" => self.type_slot(span),
+            _ => self.shared_slot(suffix.to_owned(), span),
         };
-        if !suffix.is_empty() {
-            self.suffixes.insert(suffix.to_owned(), (slot.clone(), ty));
-        }
         both(
             quote_spanned!(generated(span)=> #slot.number(#literal)),
             quote!(E::Literal(#value, #ty)),
         )
+    }
+
+    fn cast_slot(&mut self, to: &syn::Type, span: Span) -> (syn::Ident, usize) {
+        match to.to_token_stream().to_string() {
+            name if INTEGERS.contains(&name.as_str()) => {
+                self.shared_slot(format!("as {name}"), span)
+            }
+            _ => self.type_slot(span),
+        }
     }
 
     fn borrow(&mut self, expr: &syn::ExprReference, span: Span) -> Result<Both> {

@@ -1,7 +1,5 @@
 //! The state of one function's translation: its variables, labels, slots and lines.
 
-use std::collections::HashMap;
-
 use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
@@ -60,8 +58,8 @@ pub(crate) struct Translator {
     pub(crate) variables: usize,
     /// The labels in scope. The number of one is its place here.
     pub(crate) labels: Vec<Label>,
-    /// The slots of literals with a suffix, by that suffix.
-    pub(crate) suffixes: HashMap<String, (Ident, usize)>,
+    /// The slots of the types that the source names, by a suffix or in a cast.
+    shared: Vec<(String, (Ident, usize))>,
     slots: Vec<Ident>,
     /// What the tree refers to by number: types, values of build time, and callees.
     items: Vec<TokenStream>,
@@ -79,7 +77,7 @@ impl Translator {
             scope: Vec::new(),
             variables: 0,
             labels: Vec::new(),
-            suffixes: HashMap::new(),
+            shared: Vec::new(),
             slots: Vec::new(),
             items: Vec::new(),
             lines: Vec::new(),
@@ -130,6 +128,16 @@ impl Translator {
     /// Adds a slot whose item is a type.
     pub(crate) fn type_slot(&mut self, span: Span) -> (Ident, usize) {
         self.slot(span, |slot| quote_spanned!(generated(span)=> #slot.ty()))
+    }
+
+    /// One such slot for all uses of a name. rustc's time grows with the square of the number of slots.
+    pub(crate) fn shared_slot(&mut self, name: String, span: Span) -> (Ident, usize) {
+        if let Some((_, (slot, ty))) = self.shared.iter().find(|(other, _)| *other == name) {
+            return (Ident::new(&slot.to_string(), generated(span)), *ty);
+        }
+        let slot = self.type_slot(span);
+        self.shared.push((name, slot.clone()));
+        slot
     }
 
     /// Attributes the code of `translate` to the line of `span`.
