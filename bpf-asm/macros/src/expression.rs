@@ -6,6 +6,7 @@ use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{BinOp, Expr, ExprBinary, ExprPath, ExprRange, Lit, Member, Result, UnOp};
 
+use crate::calls::INTEGERS;
 use crate::translator::{Both, Translator, generated, internal, refuse, unzip};
 
 /// The expression inside parentheses.
@@ -35,6 +36,11 @@ fn is_promoted(expr: &Expr) -> bool {
         }
         other => integer(other).is_some(),
     }
+}
+
+fn is_arithmetic(op: BinOp) -> bool {
+    let text = op.to_token_stream().to_string();
+    ["+", "-", "*", "/", "%", "&", "|", "^", "<<", ">>"].contains(&text.as_str())
 }
 
 /// The token whose line an expression's own instructions belong to.
@@ -108,25 +114,25 @@ impl Translator {
     /// An expression whose type has to pass `check`, an identity function with a bound.
     pub(crate) fn checked(&mut self, check: &str, expr: &Expr) -> Result<Both> {
         let Both { shadow, tree } = self.expr(bare(expr))?;
-        let shadow = checked(check, shadow, anchor(expr));
+        // rustc is faster without the checks that can't fail.
+        let shadow = match bare(expr) {
+            _ if !matches!(check, "castable" | "comparable" | "operand") => {
+                checked(check, shadow, anchor(expr))
+            }
+            Expr::Cast(_) => shadow,
+            Expr::Lit(_) if integer(expr).is_some() => shadow,
+            Expr::Binary(it) if is_arithmetic(it.op) && !self.is_generic => {
+                quote_spanned!(generated(anchor(expr))=> (#shadow))
+            }
+            _ => checked(check, shadow, anchor(expr)),
+        };
         Ok(Both { shadow, tree })
     }
 
     fn unplaced(&mut self, expr: &Expr, span: Span) -> Result<Both> {
         let at = generated(span);
         if let Some((value, suffix)) = integer(expr) {
-            let (slot, ty) = match self.suffixes.get(suffix) {
-                Some(known) => known.clone(),
-                None => self.type_slot(span),
-            };
-            if !suffix.is_empty() {
-                self.suffixes.insert(suffix.to_owned(), (slot.clone(), ty));
-            }
-            let literal = bare(expr);
-            return both(
-                quote_spanned!(at=> #slot.number(#literal)),
-                quote!(E::Literal(#value, #ty)),
-            );
+            return self.number(bare(expr), value, suffix, span);
         }
         match expr {
             Expr::Lit(it) => match &it.lit {
@@ -140,18 +146,7 @@ impl Translator {
                 both(quote_spanned!(at=> (#shadow)), tree)
             }
             Expr::Path(it) => self.path(it, span),
-            Expr::Unary(it) => {
-                let (op, node) = match it.op {
-                    UnOp::Deref(_) => (it.op, quote!(Deref)),
-                    UnOp::Not(_) => (it.op, quote!(Not)),
-                    _ => (it.op, quote!(Negate)),
-                };
-                let Both { shadow, tree } = match op {
-                    UnOp::Deref(_) => self.expr(&it.expr)?,
-                    _ => self.checked("operand", &it.expr)?,
-                };
-                both(quote!(#op #shadow), quote!(E::#node(&#tree)))
-            }
+            Expr::Unary(it) => self.unary(it),
             Expr::Binary(it) => self.binary(it),
             Expr::Cast(it) if is_literal(&it.expr) => {
                 // rustc gives such a literal the type of the cast.
@@ -163,7 +158,7 @@ impl Translator {
             }
             Expr::Cast(it) => {
                 let Both { shadow, tree } = self.checked("castable", &it.expr)?;
-                let ((slot, ty), to, as_) = (self.type_slot(span), &it.ty, it.as_token);
+                let ((slot, ty), to, as_) = (self.cast_slot(&it.ty, span), &it.ty, it.as_token);
                 both(
                     quote_spanned!(at=> #slot.number(#shadow #as_ #to)),
                     quote!(E::Cast(&#tree, #ty)),
@@ -182,31 +177,8 @@ impl Translator {
                     quote!(E::Field(&#tree, #name)),
                 )
             }
-            Expr::Index(it) => {
-                let Both { shadow, tree } = self.expr(&it.expr)?;
-                let index = match bare(&it.index) {
-                    Expr::Range(range) => self.index_range(range)?,
-                    index => self.checked("index", index)?,
-                };
-                let (inner, number) = (index.shadow, index.tree);
-                both(
-                    quote_spanned!(at=> #shadow[#inner]),
-                    quote!(E::Index(&#tree, &#number)),
-                )
-            }
-            Expr::Reference(it) => {
-                let Both { mut shadow, tree } = self.expr(&it.expr)?;
-                let (mut and, mutable) = (it.and_token, it.mutability);
-                let is_mutable = mutable.is_some();
-                if !is_mutable && is_promoted(&it.expr) {
-                    let reference = checked("promoted", shadow, span);
-                    (and.span, shadow) = (at, quote_spanned!(at=> *#reference));
-                }
-                both(
-                    quote!(#and #mutable #shadow),
-                    quote!(E::Borrow(#is_mutable, &#tree)),
-                )
-            }
+            Expr::Index(it) => self.index(it, span),
+            Expr::Reference(it) => self.borrow(it, span),
             Expr::Tuple(it) => {
                 let (shadows, trees) = self.exprs(&it.elems)?;
                 both(
@@ -255,6 +227,41 @@ impl Translator {
             ),
             _ => self.control(expr, span),
         }
+    }
+
+    fn number(&mut self, literal: &Expr, value: i128, suffix: &str, span: Span) -> Result<Both> {
+        let (slot, ty) = match suffix {
+            "" => self.type_slot(span),
+            _ => self.shared_slot(suffix.to_owned(), span),
+        };
+        both(
+            quote_spanned!(generated(span)=> #slot.number(#literal)),
+            quote!(E::Literal(#value, #ty)),
+        )
+    }
+
+    fn cast_slot(&mut self, to: &syn::Type, span: Span) -> (syn::Ident, usize) {
+        match to.to_token_stream().to_string() {
+            name if INTEGERS.contains(&name.as_str()) => {
+                self.shared_slot(format!("as {name}"), span)
+            }
+            _ => self.type_slot(span),
+        }
+    }
+
+    fn borrow(&mut self, expr: &syn::ExprReference, span: Span) -> Result<Both> {
+        let at = generated(span);
+        let Both { mut shadow, tree } = self.expr(&expr.expr)?;
+        let (mut and, mutable) = (expr.and_token, expr.mutability);
+        let is_mutable = mutable.is_some();
+        if !is_mutable && is_promoted(&expr.expr) {
+            let reference = checked("promoted", shadow, span);
+            (and.span, shadow) = (at, quote_spanned!(at=> *#reference));
+        }
+        both(
+            quote!(#and #mutable #shadow),
+            quote!(E::Borrow(#is_mutable, &#tree)),
+        )
     }
 
     fn path(&mut self, path: &ExprPath, span: Span) -> Result<Both> {
@@ -311,6 +318,19 @@ impl Translator {
             }
             _ => Ok(()),
         }
+    }
+
+    fn unary(&mut self, expr: &syn::ExprUnary) -> Result<Both> {
+        let (op, node) = match expr.op {
+            UnOp::Deref(_) => (expr.op, quote!(Deref)),
+            UnOp::Not(_) => (expr.op, quote!(Not)),
+            _ => (expr.op, quote!(Negate)),
+        };
+        let Both { shadow, tree } = match op {
+            UnOp::Deref(_) => self.expr(&expr.expr)?,
+            _ => self.checked("operand", &expr.expr)?,
+        };
+        both(quote!(#op #shadow), quote!(E::#node(&#tree)))
     }
 
     fn binary(&mut self, expr: &ExprBinary) -> Result<Both> {
@@ -375,6 +395,19 @@ impl Translator {
         let (Both { shadow, tree }, span) = (self.expr(expr)?, anchor(expr));
         let reference = checked(check, quote_spanned!(generated(span)=> &#shadow), span);
         both(quote_spanned!(generated(span)=> *#reference), tree)
+    }
+
+    fn index(&mut self, expr: &syn::ExprIndex, span: Span) -> Result<Both> {
+        let Both { shadow, tree } = self.expr(&expr.expr)?;
+        let index = match bare(&expr.index) {
+            Expr::Range(range) => self.index_range(range)?,
+            index => self.checked("index", index)?,
+        };
+        let (inner, number) = (index.shadow, index.tree);
+        both(
+            quote_spanned!(generated(span)=> #shadow[#inner]),
+            quote!(E::Index(&#tree, &#number)),
+        )
     }
 
     /// The range of a sub-slice.

@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::marker::PhantomData;
+use std::mem::ManuallyDrop;
 
+use super::text::Text;
 use super::tree::{Expr, Tree};
 use super::types::Typed;
 use super::value::{Place, Ty, Value};
@@ -61,9 +63,28 @@ pub enum Item<'a> {
 
 /// A function in Rust.
 pub struct Written<'a> {
-    pub tree: Tree,
-    pub items: Vec<Item<'a>>,
-    pub lines: Vec<At>,
+    pub(super) tree: Tree,
+    pub(super) items: Vec<Item<'a>>,
+    pub(super) lines: Vec<At>,
+}
+
+/// The items of a function so far. With a destructor, rustc would compile a path for unwinding after each of them.
+pub struct Items<'a>(ManuallyDrop<Vec<Item<'a>>>);
+
+impl<'a> Items<'a> {
+    pub const EMPTY: Items<'a> = Items(ManuallyDrop::new(Vec::new()));
+
+    pub fn add(&mut self, item: Item<'a>) {
+        self.0.push(item);
+    }
+
+    pub fn written(self, text: &Text, lines: &[At]) -> Written<'a> {
+        Written {
+            tree: text.tree(),
+            items: ManuallyDrop::into_inner(self.0),
+            lines: lines.into(),
+        }
+    }
 }
 
 /// How a method takes `self`.
@@ -156,16 +177,22 @@ impl Writer<'_> {
         is_native: bool,
     ) -> Option<Vec<Value>> {
         let values = arguments.iter().map(|argument| {
-            let Expr::Borrow(is_mutable, inner) = *argument.unplaced() else {
-                return self.value(frame, argument);
+            let (is_mutable, mut place) = match *argument.unplaced() {
+                Expr::Borrow(is_mutable, inner) => (Some(is_mutable), self.place(frame, inner)?),
+                _ => match self.value(frame, argument)? {
+                    Value::Ref(target) => (None, *target),
+                    value => return Some(value),
+                },
             };
             // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
             // `address` mean the pointer itself.
-            let mut place = self.place(frame, inner)?;
             if !(is_native && matches!(place, Place::Foreign(_))) {
                 place = self.referent(place)?;
             }
-            self.borrow(is_mutable, place)
+            match is_mutable {
+                Some(is_mutable) => self.borrow(is_mutable, place),
+                None => Some(Value::reference(place)),
+            }
         });
         values.collect()
     }
