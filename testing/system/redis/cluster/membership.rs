@@ -176,10 +176,12 @@ fn a_new_group_whose_file_lacks_the_others_gets_no_slot_and_is_reported() {
     let mut client = cluster.client();
     (0..50).for_each(|it| client.call::<()>(&format!("set key:{it} {it}")));
     let all = lines("test", [(&*cluster[0], ""), (&cluster[1], ""), (&new, "")]);
-    cluster.iter().for_each(|group| configure(group, &all));
     let own = all.lines().last().unwrap();
     configure(&new, &format!("cluster test\n{own}\n"));
     let mut new = Group::serve(new);
+    // If the others reached it while it joins, they would introduce themselves, and there would be no conflict.
+    wait_shown(&new, "1 of 1 shards serve");
+    cluster.iter().for_each(|group| configure(group, &all));
     wait_shown(
         &cluster[0],
         "1: conflict: shard 2 and this group have formed separate clusters",
