@@ -29,6 +29,9 @@ const JOBS: usize = 2;
 /// The keys of requests with fewer commands are loaded into the processor's cache together.
 const FEW: usize = 4;
 
+/// A read on a worker, which returns its result and its times.
+type LongRead = Job<(Vec<u8>, Stopwatch)>;
+
 /// The reads of all connections, by their connections' numbers.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
@@ -40,7 +43,7 @@ pub(super) struct Reads {
     indexed: VecDeque<(ReadIndex, Time, Vec<u64>)>,
     /// Those that need a worker, and those that have one.
     long: VecDeque<u64>,
-    jobs: Vec<(u64, Job<(Vec<u8>, Stopwatch)>)>,
+    jobs: Vec<(u64, LongRead)>,
     buffer: Vec<u8>,
     /// Those under a lease that have ended since the last poll.
     counts: ReadCounts,
