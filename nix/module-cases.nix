@@ -194,6 +194,21 @@ in
         redisOpenFirewall = true;
       }
     );
+    # The VM scenario `resizing` runs this unit.
+    resizing = service {
+      index = 0;
+      replicas = [ { address = "127.0.0.1"; } ];
+      acceleration = "none";
+      durability = "adaptive";
+      timeoutFactor = 10;
+      groupKeyFile = "/etc/electrode/group-key";
+      memoryLimitMiB = 512;
+      redis = "0.0.0.0:6379";
+      redisOpenFirewall = true;
+      cluster = "shop";
+      shardsPerMachine = 1;
+      maxShardsPerMachine = 3;
+    };
     # "A lost machine" of docs/operating/recovery.md.
     replaced = service {
       autoStart = false;

@@ -37,6 +37,7 @@ rec {
           ++ map (file: "restart:${toString file}") restart
           ++ map (file: "report:${toString file}") report
         );
+        SyslogIdentifier = "electrode-files";
         Restart = "always";
         RestartSec = 1;
         CapabilityBoundingSet = "CAP_DAC_READ_SEARCH";

@@ -24,6 +24,8 @@ in
   serviceConfig = {
     Type = "notify";
     ExecReload = beforeReload ++ [ "/bin/sh -c 'kill -HUP $MAINPID'" ];
+    # Otherwise the journal would name the shell that starts it.
+    SyslogIdentifier = "electrode";
     ConfigurationDirectory = "electrode";
     Restart = "always";
     # An exit by usage or configuration can't be mended by another start.

@@ -85,7 +85,7 @@ with subtest("a killed replica is started again"):
     wait_active(1)
 
 with subtest("a replica that hangs is ended by the watchdog and started again"):
-    assert shown("WatchdogUSec") == "10s", shown("WatchdogUSec")
+    assert shown("WatchdogUSec") == "1min 40s", shown("WatchdogUSec")
     machine.succeed("kill -STOP $(systemctl show -p MainPID --value electrode)")
     wait_active(2)
     machine.succeed("journalctl -u electrode | grep -qi 'watchdog timeout'")

@@ -13,6 +13,9 @@ use crate::reproduce::export;
 /// The last release, which `upgrade` starts from.
 pub(crate) const PREVIOUS: &str = "e3db18ab";
 
+/// 0.3.0, whose clusters have users for each shard.
+const FIRST_CLUSTER: &str = "d73d0f3e";
+
 /// The first release, which the benchmark `clients` compares with.
 const FIRST: &str = "8659da8";
 
@@ -55,12 +58,13 @@ fn with_baseline(arguments: &[OsString], default: &str, profile: &str) -> Result
     Ok(arguments)
 }
 
-/// Puts the last release's binary where the system tests look for it.
+/// Puts the binaries of earlier releases where the system tests look for them.
 pub(crate) fn provide_previous() -> Result<()> {
-    let path = target()?.join("releases/previous");
-    std::fs::copy(release(PREVIOUS, "ci")?, &path)
-        .map(drop)
-        .with_context(|| path.display().to_string())
+    for (name, commit) in [("previous", PREVIOUS), ("first-cluster", FIRST_CLUSTER)] {
+        let path = target()?.join("releases").join(name);
+        std::fs::copy(release(commit, "ci")?, &path).with_context(|| path.display().to_string())?;
+    }
+    Ok(())
 }
 
 /// The binary of a commit. It is built from the history, once.

@@ -5,6 +5,7 @@ pub(crate) mod catalog;
 mod check;
 pub(crate) mod command;
 pub(crate) mod listing;
+pub(crate) mod memory;
 mod moving;
 mod plan;
 mod resize;

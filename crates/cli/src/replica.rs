@@ -9,6 +9,7 @@ mod flags;
 pub(crate) mod key;
 mod log;
 mod reload;
+mod resources;
 mod resp;
 mod sentinel;
 mod shard_count;

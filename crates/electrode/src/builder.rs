@@ -423,6 +423,7 @@ impl<S: StateMachine> Builder<S> {
                 },
                 ..Timing::default().slower(timeout_factor)
             },
+            timeout_factor,
             requests: self.requests,
             limits: match self.batching {
                 true => Limits::default(),

@@ -35,7 +35,7 @@ mod supervisor;
 
 pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Front as PolledFront, Local, Stopped};
-pub use electrode_status::metrics::Metric;
+pub use electrode_status::metrics::{Metric, available_memory};
 pub use electrode_status::{
     Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
     StatusReport, query,

@@ -70,6 +70,8 @@ pub struct Options {
     pub busy_poll: bool,
     /// The protocol's time-outs.
     pub timing: Timing,
+    /// The factor by which those are longer than the defaults.
+    pub timeout_factor: u32,
     /// The protocol's bounds.
     pub limits: Limits,
     /// Ends the replica from outside.
@@ -81,7 +83,7 @@ pub struct Options {
     /// Called when the replica's role or the group's primary changes.
     pub on_role: Vec<OnRole>,
     /// How long a watchdog of the service manager waits; `None`: as long as the manager says, in
-    /// disk mode ten seconds at most. If the manager has no watchdog, there is none.
+    /// disk mode ten seconds at most, times the timeout factor. If the manager has no watchdog, there is none.
     pub watchdog: Option<Duration>,
     /// Whether SIGTERM and SIGINT stop the replica. They are blocked for the calling thread, so
     /// start it before others; so is SIGHUP, if there is a file of keys or a `reload`.
@@ -118,6 +120,7 @@ impl Options {
             metrics: None,
             busy_poll: false,
             timing: Timing::default(),
+            timeout_factor: 1,
             limits: Limits::default(),
             stop: None,
             log: None,

@@ -223,7 +223,11 @@ impl<'m> Process<'m> {
             fast_path,
             outgoing: Outgoing::new(socket, address),
             streaming: Streaming::new(Streams::new(Key(challenges.0)), tcp),
-            supervisor: Supervisor::from_environment(now, options.durability, options.watchdog),
+            supervisor: Supervisor::from_environment(
+                now,
+                (options.durability, options.timeout_factor),
+                options.watchdog,
+            ),
             log: options.log,
             entropy,
             refusals: Refusals::default(),

@@ -27,14 +27,14 @@ const AGAIN: u64 = 100 * MS;
 /// How often the line for `systemctl status` is compared with the present status, in nanoseconds.
 const LINE: u64 = 1000 * MS;
 
-/// The watchdog's time-out in disk mode, where a replica that is killed comes back with its log. In
-/// memory mode the unit alone sets it: a watchdog that kills f+1 starved replicas there ends the
+/// The watchdog's time-out in disk mode, where a replica that is killed comes back with its log. The timeout factor
+/// multiplies it. In memory mode the unit alone sets it: a watchdog that kills f+1 starved replicas there ends the
 /// group.
 const ON_DISK: Duration = Duration::from_secs(10);
 
 /// Feeds the service manager's watchdog, if there is one: for long work that keeps the reactor from its turns.
 pub fn feed_watchdog() {
-    Supervisor::from_environment(Time(0), Durability::Memory, None).feed(Time(0));
+    Supervisor::from_environment(Time(0), (Durability::Memory, 1), None).feed(Time(0));
 }
 
 /// Sends lines to the service manager, if there is one and it takes them now: for a process that runs no replica.
@@ -64,7 +64,7 @@ impl Supervisor {
     /// `patience` is the watchdog's time-out, if the operator set one.
     pub(crate) fn from_environment(
         now: Time,
-        durability: Durability,
+        (durability, timeout_factor): (Durability, u32),
         patience: Option<Duration>,
     ) -> Supervisor {
         let address = env::var_os("NOTIFY_SOCKET").and_then(|name| address(&name));
@@ -75,7 +75,7 @@ impl Supervisor {
             address,
             asked.map(Duration::from_micros),
             now,
-            durability,
+            (durability, timeout_factor),
             patience,
         )
     }
@@ -84,14 +84,14 @@ impl Supervisor {
         address: Option<SocketAddr>,
         asked: Option<Duration>,
         now: Time,
-        durability: Durability,
+        (durability, timeout_factor): (Durability, u32),
         patience: Option<Duration>,
     ) -> Supervisor {
         let mut due = BTreeMap::new();
         let watchdog = asked.map(|asked| {
             let patience = patience.unwrap_or(match durability {
                 Durability::Memory => asked,
-                Durability::Disk => asked.min(ON_DISK),
+                Durability::Disk => asked.min(ON_DISK) * timeout_factor,
             });
             if patience != asked {
                 due.insert("WATCHDOG_USEC", patience.as_micros().to_string());
@@ -134,7 +134,7 @@ impl Supervisor {
     #[cfg(test)]
     pub(crate) fn at(path: &std::path::Path) -> Supervisor {
         let address = SocketAddr::from_pathname(path).ok();
-        Supervisor::new(address, None, Time(0), Durability::Memory, None)
+        Supervisor::new(address, None, Time(0), (Durability::Memory, 1), None)
     }
 
     /// The replica isn't ready yet, for no fault of its own: the start may take so many
@@ -273,7 +273,7 @@ mod tests {
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_nonblocking(true).unwrap();
         let address = address(path.as_os_str());
-        let supervisor = Supervisor::new(address, unit, Time(0), durability, patience);
+        let supervisor = Supervisor::new(address, unit, Time(0), (durability, 1), patience);
         let manager = Manager {
             socket,
             _folder: folder,
@@ -311,6 +311,16 @@ mod tests {
         supervisor.feed(now);
         assert_eq!(manager.heard().unwrap(), "STATUS=line 4999\nWATCHDOG=1\n");
         assert_eq!(supervisor.again, None);
+    }
+
+    #[test]
+    fn the_timeout_factor_lengthens_the_watchdog_on_disk_unless_the_operator_has_set_it() {
+        // The NixOS module's unit asks for 10 s, and the Debian package's for 120 s.
+        for (unit, given, expected) in [(10, None, 200), (120, None, 200), (120, Some(7), 7)] {
+            let [unit, given] = [Some(unit), given].map(|seconds| seconds.map(Duration::from_secs));
+            let supervisor = Supervisor::new(None, unit, Time(0), (Durability::Disk, 20), given);
+            assert_eq!(supervisor.due["WATCHDOG_USEC"], format!("{expected}000000"));
+        }
     }
 
     #[test]
@@ -362,7 +372,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("notify");
         let there = address(path.as_os_str());
-        let mut supervisor = Supervisor::new(there, None, Time(0), Durability::Memory, None);
+        let mut supervisor = Supervisor::new(there, None, Time(0), (Durability::Memory, 1), None);
         supervisor.ready(Time(0));
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_nonblocking(true).unwrap();

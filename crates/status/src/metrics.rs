@@ -24,6 +24,7 @@ use crate::query::Answer;
 use crate::report::{DriverReport, StatusReport};
 use crate::{page, query};
 use machine::Machine;
+pub use machine::available_memory;
 
 /// Connections served at a time.
 const CONNECTIONS: usize = 16;

@@ -282,6 +282,15 @@ pub struct ClusterReport {
     /// With a line `shards`: the number of shards for which this machine's ports suffice.
     #[serde(default)]
     pub most_shards: Option<u16>,
+    /// At shard 0 of a line `shards`: the first further shard that can't start, since a port of it is in use on this machine.
+    #[serde(default)]
+    pub blocked_shard: Option<u16>,
+    /// The port that is in use.
+    #[serde(default)]
+    pub blocked_port: Option<u16>,
+    /// At shard 0 of a line `shards`: the bytes of memory that this machine's shards may use together.
+    #[serde(default)]
+    pub machine_memory: Option<u64>,
     /// All groups. A reply to `electrode status` lacks them if they are too many.
     pub shards: Vec<ShardReport>,
 }

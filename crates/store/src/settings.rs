@@ -31,6 +31,12 @@ pub const USERS: &str = "users";
 /// The names by which replicas compare the quota and the policy until they are stored.
 pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
 
+/// The [footprint](Kv::footprint) that a replica with this memory limit has room for.
+#[must_use]
+pub fn footprint_within(memory_limit: u64) -> u64 {
+    Quota::footprint_within(memory_limit)
+}
+
 /// The fields that the store itself needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {

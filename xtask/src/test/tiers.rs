@@ -83,6 +83,8 @@ const GATE: &[&str] = &[
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
     "cli/system::redis::cluster::archive::a_replaced",
+    "cli/system::redis::cluster::catalog::a_restored",
+    "cli/system::redis::cluster::catalog::a_shard",
     "cli/system::redis::cluster::catalog::nothing_changes",
     "cli/system::redis::cluster::chaos::",
     "cli/system::redis::cluster::command::",

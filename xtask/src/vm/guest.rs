@@ -49,6 +49,8 @@ const NIXOS: &[&str] = &[
     "golden/bench-everything.service",
     "golden/image.json",
     "golden/image.service",
+    "golden/resizing.service",
+    "golden/resizing.config.txt",
     "../nixos-modules/files.sh",
     "start-replica.sh",
 ];

@@ -177,7 +177,7 @@ pub(super) fn run(shards: &Shards) -> Result<String> {
 }
 
 /// A shard's limits of memory, in words.
-pub(super) fn limits(shards: &Shards, shard: Shard) -> Result<String> {
+fn limits(shards: &Shards, shard: Shard) -> Result<String> {
     let settings = shards.run(shard, &[b"config", b"get"])?;
     let limits = settings
         .as_chunks()

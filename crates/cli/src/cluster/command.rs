@@ -13,7 +13,7 @@ use super::moving::{self, Options};
 use super::plan::Goal;
 use super::resize::Resizing;
 use super::shards::Shards;
-use super::{amend, catalog, check, shares_machines};
+use super::{amend, catalog, check, memory, shares_machines};
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
 
@@ -57,6 +57,11 @@ pub(crate) struct Command {
     #[argh(switch)]
     keep_settings: bool,
 
+    /// with a line `shards`, the memory-limit of each shard after add, remove or resize, such as 2gb (default: the
+    /// present one)
+    #[argh(option)]
+    memory_limit: Option<String>,
+
     /// how long to wait for a shard, in seconds or as 200ms (default: 10)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
     timeout: Time,
@@ -87,9 +92,17 @@ fn act(arguments: &Command) -> Result<String> {
         keeps_settings: arguments.keep_settings,
         bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
     };
+    let memory_limit = arguments.memory_limit.as_deref();
+    let memory_limit = memory_limit.map(memory::parse_limit).transpose()?;
+    ensure!(
+        memory_limit.is_none()
+            || matches!(words[..], ["add" | "remove" | "resize", ..])
+                && shares_machines(&group.load()?),
+        "--memory-limit is for add, remove and resize with a line `shards`: use `electrode config set memory-limit`"
+    );
     let (connect, resizing) = (
         || Shards::connect(&group),
-        || Resizing::new(&group, &options),
+        || Resizing::new(&group, &options, memory_limit),
     );
     let goal = match words[..] {
         ["check"] => return check::run(&connect()?),

@@ -13,8 +13,9 @@ use electrode_replica::query::Answer;
 use electrode_store::cluster::{Op, Shard};
 
 use super::catalog::{NO_CATALOG, at_owner};
-use super::check::{State, limits, refuse};
+use super::check::{State, refuse};
 use super::listing::{self, Listing, Source, ask};
+use super::memory::Memory;
 use super::moving::{self, Options, report};
 use super::plan::Goal;
 use super::shards::Shards;
@@ -30,10 +31,16 @@ pub(super) struct Resizing<'a> {
     listing: Listing,
     /// The present number of shards.
     present: Shard,
+    /// `--memory-limit`, in bytes.
+    memory_limit: Option<u64>,
 }
 
 impl<'a> Resizing<'a> {
-    pub(super) fn new(group: &'a Group<'a>, options: &'a Options) -> Result<Resizing<'a>> {
+    pub(super) fn new(
+        group: &'a Group<'a>,
+        options: &'a Options,
+        memory_limit: Option<u64>,
+    ) -> Result<Resizing<'a>> {
         let (file, until) = (group.load()?, Instant::now() + group.timeout);
         ensure!(
             shares_machines(&file),
@@ -49,6 +56,7 @@ impl<'a> Resizing<'a> {
                     options,
                     listing,
                     present,
+                    memory_limit,
                 });
             }
             ensure!(Instant::now() < until, Failure::Unconfirmed("no primary names the cluster's number of shards: see `electrode status`. Each machine needs the line `shards`".into()));
@@ -152,6 +160,11 @@ impl<'a> Resizing<'a> {
                     return Ok(Some(format!("a new shard needs every machine, and machine {index} is down, is a learner, or runs without the line `shards`")));
                 };
                 ensure!(count <= most, Failure::Refused(format!("the ports of machine {index} suffice for {most} shards: move them further apart")));
+                // A shard that is being removed has its ports for a moment longer.
+                let blocked = report.as_ref().ok().and_then(|report| report.cluster.as_ref()).and_then(|cluster| cluster.blocked_shard.zip(cluster.blocked_port));
+                if let Some((shard, port)) = blocked.filter(|(shard, _)| *shard < count) {
+                    return Ok(Some(format!("shard {shard} needs the port {port}, which is in use on machine {index}: free it, or move the replicas' ports. Nothing was changed")));
+                }
             }
             let listed = state.as_ref().and_then(|state| state.details.addresses.get(&0)).into_iter().flat_map(|line| line.split(' '));
             let listed = listed.enumerate().filter(|(_, replica)| *replica != "none").map(|(index, _)| index);
@@ -173,6 +186,24 @@ impl<'a> Resizing<'a> {
         })
     }
 
+    /// The limits of memory for a change to so many shards. `None`: neither the number nor the limit changes.
+    fn memory(&self, shards: &Shards, count: Shard) -> Result<Option<Memory<'a>>> {
+        if count == self.present && self.memory_limit.is_none() {
+            return Ok(None);
+        }
+        self.expect_catalog()?;
+        let memory = Memory::of(self.group, self.memory_limit)?;
+        if count > self.present || self.memory_limit.is_some() {
+            memory.check_machines(&self.status(0), (self.present, count))?;
+        }
+        memory.check_data(shards, (self.present, count))?;
+        report(&format!(
+            "each machine goes from {} to {count} shards, each with {memory}",
+            self.present
+        ));
+        Ok(Some(memory).filter(|_| !self.options.only_plans))
+    }
+
     fn grow(&self, count: Shard, targets: BTreeSet<Shard>) -> Result<String> {
         let (present, config, old) = (
             self.present,
@@ -191,14 +222,12 @@ impl<'a> Resizing<'a> {
             self.expect_catalog()?;
             self.check_machines(&staying, count)?;
             refuse(&State::settled(&staying)?.1)?;
-            report(&format!(
-                "each machine goes from {present} to {count} shards, each with {}",
-                limits(&staying, 0)?
-            ));
         }
+        let memory = self.memory(&staying, count)?;
         if self.options.only_plans {
             return moving::run(&shards, &Goal::Add(targets), &new, self.options);
         }
+        memory.iter().try_for_each(Memory::raise)?;
         self.forget(&staying, &removed)?;
         if stored()?.is_some_and(|stored| stored < count) {
             at_owner(&staying, Some(&Action::Resize(count)))?;
@@ -215,12 +244,10 @@ impl<'a> Resizing<'a> {
             }
         }
         // The sessions may be older than the new groups.
-        moving::run(
-            &shards.with(&config, self.group)?,
-            &Goal::Add(targets),
-            &[],
-            self.options,
-        )
+        let shards = shards.with(&config, self.group)?;
+        let summary = moving::run(&shards, &Goal::Add(targets), &[], self.options)?;
+        memory.iter().try_for_each(|memory| memory.lower(&shards))?;
+        Ok(summary)
     }
 
     fn local_from(&self, shards: &Shards, first: Shard) -> Vec<Shard> {
@@ -243,10 +270,9 @@ impl<'a> Resizing<'a> {
         let (full, empty): (Vec<Shard>, Vec<Shard>) = leaving
             .iter()
             .partition(|shard| states.iter().flatten().any(|state| state.needs(**shard)));
-        report(&format!(
-            "each machine goes from {} to {count} shards",
-            self.present
-        ));
+        // A shard that has no slots, or that can't start, can always be removed.
+        let memory = self.memory(&shards.without(&empty), count)?;
+        memory.iter().try_for_each(Memory::raise)?;
         if !full.is_empty() {
             moving::run(
                 &shards.without(&empty),
@@ -260,6 +286,9 @@ impl<'a> Resizing<'a> {
         }
         at_owner(&staying, Some(&Action::Resize(count)))?;
         self.forget(&staying, &leaving)?;
+        memory
+            .iter()
+            .try_for_each(|memory| memory.lower(&staying))?;
         Ok(format!(
             "The cluster has {count} shards. Each machine renames the others' directories to retired-shard-*, which you can delete.\n"
         ))

@@ -10,6 +10,7 @@ use electrode_replica::query::Answer;
 
 use super::finding::Finding;
 use crate::admin_request::Group;
+use crate::cluster::memory::highest_limit;
 
 /// The findings for a group of which some replica answers. Its machines have so many shards.
 pub(super) fn examine(
@@ -188,8 +189,7 @@ fn memory_limit(limit: u64, local_memory: Option<u64>, shards: u64) -> Finding {
         _ if limit == 0 => {
             "there is none, so clients can exhaust every replica's memory at once".to_owned()
         }
-        // A replica can exceed its limit by a quarter.
-        Some(memory) if limit > memory / 5 * 4 / shards => format!(
+        Some(memory) if limit > highest_limit(memory, shards) => format!(
             "{} MiB{} leave no reserve on this machine, which has {} MiB",
             limit >> 20,
             if shards > 1 {

@@ -23,6 +23,7 @@ use super::app::App;
 use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
 use super::reload::Reloads;
+use super::resources::{Needs, Resources};
 use super::{sentinel, shards};
 use crate::cluster::shard_count;
 use crate::users::{read_users, read_users_again};
@@ -39,6 +40,8 @@ pub(super) struct Front {
     pub(super) first: Quota,
     /// With a line `shards`, the most for which the ports suffice.
     most_shards: Option<u16>,
+    /// At shard 0, what further shards need.
+    needs: Option<Needs>,
 }
 
 /// The users file, and the record of the flags.
@@ -147,6 +150,7 @@ impl Front {
             state_dir,
             first,
             most_shards: None,
+            needs: None,
         };
         if front.addresses.is_some() {
             front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
@@ -171,6 +175,7 @@ impl Front {
     ) -> Front {
         let cluster = config.cluster.as_ref();
         self.most_shards = shards::most(arguments, config);
+        self.needs = self.most_shards.and_then(|most| Needs::of(arguments, most));
         (self.settings.cluster, self.settings.config_file) = (cluster.map(Into::into), Some(file));
         self.settings.shard_of_file = arguments
             .shard
@@ -216,6 +221,7 @@ impl Front {
                 .flat_map(|it| it.others.keys().copied())
                 .collect(),
             most_shards: self.most_shards,
+            resources: (self.needs.map(|needs| needs.watch(replica))).transpose()?,
             version: None,
         };
         let server = without_signals(|| {
@@ -242,6 +248,7 @@ struct Reported {
     /// The other shards in it.
     listed: BTreeSet<Shard>,
     most_shards: Option<u16>,
+    resources: Option<Resources>,
     /// The versions of the cluster's state and of the settings.
     version: Option<(u64, Option<u64>)>,
 }
@@ -293,6 +300,7 @@ impl electrode_replica::Front for Port {
             configured,
             listed,
             most_shards,
+            resources,
             version,
         } = &mut self.2;
         let (store, notes) = (
@@ -313,6 +321,9 @@ impl electrode_replica::Front for Port {
         }
         if let Some(report) = report {
             (report.shard_count, report.most_shards) = (self.0.shard_count(), *most_shards);
+            if let Some(resources) = resources {
+                resources.report(report);
+            }
         }
     }
 

@@ -18,7 +18,7 @@ const EXTENSION_US: u64 = 60_000_000;
 pub(super) fn extend_start() -> std::io::Result<Sender<()>> {
     let (alive, ended) = channel();
     let work = move || {
-        let mut supervisor = Supervisor::from_environment(Time(0), Durability::Memory, None);
+        let mut supervisor = Supervisor::from_environment(Time(0), (Durability::Memory, 1), None);
         let mut seen = READS.load(Ordering::Relaxed);
         while ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
             let reads = READS.load(Ordering::Relaxed);

@@ -31,7 +31,7 @@ impl Machine {
         let resident = resident_bytes()
             .map(|bytes| ("resident_bytes", "Resident memory of the process.", bytes));
         let help = "Memory of the machine, or the limit of the process's cgroup if that is less.";
-        let limit = memory_limit(Path::new("/")).map(|bytes| ("memory_limit_bytes", help, bytes));
+        let limit = available_memory().map(|bytes| ("memory_limit_bytes", help, bytes));
         let mut metrics = Vec::from_iter(resident.into_iter().chain(limit));
         if let Some([free, size]) = self.space().await {
             metrics.extend([
@@ -79,6 +79,12 @@ fn resident_bytes() -> Option<u64> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = pages.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
+}
+
+/// The bytes of memory that this process may use: the machine's, or the limit of its cgroup.
+#[must_use]
+pub fn available_memory() -> Option<u64> {
+    memory_limit(Path::new("/"))
 }
 
 /// `root` has `proc` and `sys`. The limit of each enclosing cgroup applies, in cgroup version 2 or 1.

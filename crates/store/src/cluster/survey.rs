@@ -21,6 +21,9 @@ pub struct Survey {
     pub keys: u64,
     /// Their bytes, as the quota counts them.
     pub bytes: u64,
+    /// Their bytes, as the memory limit counts them. A primary of 0.4.0 reports 0.
+    #[serde(skip)]
+    pub footprint: u64,
 }
 
 impl Survey {
@@ -39,11 +42,12 @@ impl Survey {
     /// Decodes the result of that read.
     #[must_use]
     pub fn decode(result: &[u8]) -> Option<Survey> {
-        let ((mut survey, details), _): ((Survey, Option<Details>), _) =
+        let ((mut survey, details), rest): ((Survey, Option<Details>), _) =
             take(result.strip_prefix(&[SURVEY])?)?;
         if let Some((cluster, details)) = survey.cluster.as_mut().zip(details) {
             cluster.details = details;
         }
+        survey.footprint = take(rest).map_or(0, |(footprint, _)| footprint);
         Some(survey)
     }
 }
@@ -54,9 +58,14 @@ impl Kv {
             cluster: self.cluster().cloned(),
             keys: self.len() as u64,
             bytes: self.used_bytes(),
+            footprint: self.footprint(),
         };
         put(
-            &(survey, self.cluster().map(|it| &it.details)),
+            &(
+                &survey,
+                self.cluster().map(|it| &it.details),
+                survey.footprint,
+            ),
             vec![SURVEY],
         )
     }

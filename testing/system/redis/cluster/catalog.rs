@@ -2,8 +2,72 @@
 
 use electrode_lab::wait_until;
 
-use super::harness::{Cluster, ask, command, connect, error_of};
+use super::data::restore;
+use super::harness::{Cluster, ask, command, connect, error_of, stopped};
+use crate::redis::harness::Group;
 use crate::redis::source::{LIBRARY, expect};
+use crate::setup::{self, Part};
+
+/// The backup of a cluster of two shards. Shard 1 has the key `a`.
+fn backed_up() -> tempfile::TempDir {
+    let (directory, cluster) = (tempfile::tempdir().unwrap(), Cluster::start(&["", ""], &[]));
+    cluster.client().call::<()>("set a kept");
+    let output = directory.path().join("all").display().to_string();
+    let backup = ["backup", "--cluster", "--output", &output];
+    expect(&cluster[0], &backup, 0, "shard-1.backup");
+    directory
+}
+
+#[test]
+fn a_restored_cluster_without_users_takes_those_of_its_files() {
+    setup::leave_out(&[Part::Users], "the original has none");
+    let backup = backed_up();
+    let file = backup.path().join("users");
+    std::fs::write(&file, "user default on >password ~* &* +@all\n").unwrap();
+    let groups = [0, 1].map(|shard| {
+        let group = stopped(&[]);
+        restore(
+            &group,
+            &backup.path().join(format!("all/shard-{shard}.backup")),
+        );
+        group
+    });
+    let mut cluster = Cluster::of(groups.into(), &["", ""]);
+    for group in &mut cluster.0 {
+        for replica in 0..3 {
+            group.terminate(replica);
+            let flag = format!("--resp-users={}", file.display());
+            group.launch_mut(replica).arguments.push(flag);
+            group.spawn(replica);
+            group.wait_ready();
+        }
+    }
+    for (shard, replica) in [(0, 0), (0, 2), (1, 0), (1, 2)] {
+        wait_until("a closed port", || {
+            let reply = command("ping").exec(&mut connect(&cluster[shard], replica));
+            reply.is_err_and(|error| error.code() == Some("NOAUTH"))
+        });
+    }
+}
+
+#[test]
+fn a_shard_that_is_restored_outside_its_cluster_changes_its_users_and_gives_its_keys() {
+    let (backup, group) = (backed_up(), stopped(&[]));
+    restore(&group, &backup.path().join("all/shard-1.backup"));
+    let group = Group::serve(group);
+    let add = [
+        "users",
+        "--timeout=120",
+        "set",
+        "admin",
+        "on >password +@all",
+    ];
+    expect(&group, &add, 0, "");
+    ask::<()>(&group, "cluster reset");
+    let file = backup.path().join("dump.rdb").display().to_string();
+    expect(&group, &["export", "--output", &file], 0, "1 key");
+    assert_eq!(ask::<String>(&group, "get a"), "kept");
+}
 
 #[test]
 fn an_acknowledged_change_holds_at_every_shard() {

@@ -19,6 +19,9 @@ use crate::{Running, is_running, launch, setup, signal, timeout_factor};
 
 const SHARDS: u16 = 3;
 
+/// `electrode cluster` adds only as many shards as the machine's memory holds.
+const SMALL_LIMIT: &str = "--memory-limit-mib=512";
+
 /// The machines without the spare.
 const THREE: [Option<usize>; 4] = [Some(0), Some(1), Some(2), None];
 
@@ -36,7 +39,7 @@ impl Machines {
     fn idle() -> Machines {
         has_own_shards();
         Machines {
-            lab: setup::idle(4, &launch(timeout_factor())),
+            lab: setup::idle(4, &launch(timeout_factor()).with(&[SMALL_LIMIT])),
             running: Default::default(),
         }
     }

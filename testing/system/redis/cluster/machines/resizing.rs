@@ -1,5 +1,7 @@
 //! One command adds or removes a shard.
 
+use std::net::TcpListener;
+
 use super::*;
 use crate::recovery::recipes::follow_on;
 
@@ -18,9 +20,10 @@ fn a_group_is_converted_and_its_shards_are_removed_and_added() {
         "../cluster.md",
         &machines.lab,
         "Convert a group",
-        &[("SHARDS", "3")],
+        &[("SHARDS", "3"), ("LIMIT", "300mb")],
     ));
     machines.run("client count key:", "20");
+    machines.run("config get memory-limit", &(300 << 20).to_string());
     expect(&machines.lab, &["bench"], 2, "loads one group");
     assert!(machines.logs_in(2, "web"));
     assert!(!expect(&machines.lab, &["cluster", "check"], 0, "one owner").contains("note:"));
@@ -70,4 +73,73 @@ fn a_machine_gets_one_index_in_shards_of_different_ages() {
         &format!("member add {}:17000", machines.ip(3)),
         "Replica 3 is a learner",
     );
+}
+
+#[test]
+fn a_change_without_ports_or_memory_is_refused_before_it_begins() {
+    let mut machines = Machines::idle();
+    machines.configure(THREE, 1);
+    let other_program = TcpListener::bind((machines.ip(1), setup::HTTP_PORT + 1)).unwrap();
+    (0..3).for_each(|machine| machines.start(machine));
+    machines.run("cluster check", "one owner");
+    let refused = |line: &str, code, words: &str| {
+        let line = format!("cluster {line} --timeout=5");
+        let line: Vec<_> = line.split(' ').collect();
+        let text = expect(&machines.lab, &line, code, words);
+        assert!(!text.contains("slots have moved"), "{text}");
+    };
+    refused("add 1", 1, "port 19101, which is in use on machine 1");
+    drop(other_program);
+    machines.run("config set memory-limit 1000000gb", "");
+    refused("add 1", 1, "add --memory-limit");
+    refused("add 1 --memory-limit 1mb", 2, "256mb or more");
+    refused("rebalance --memory-limit 1gb", 2, "is for add, remove");
+    machines.run("cluster add 1 --plan --memory-limit 256mb", "Nothing was");
+    machines.run(
+        "config get memory-limit",
+        &(1_000_000_u64 << 30).to_string(),
+    );
+    assert!((0..3).all(|machine| !machines.lab.state_dir(machine).join("shard-1").exists()));
+
+    // One shard of 256 MiB has no room for both keys, and two have.
+    let mut client = Client::of(vec![machines.url(0, 0)]);
+    for key in ["a", "b"] {
+        client.call::<()>(&format!("setrange {key} {} x", 100 << 20));
+    }
+    refused("resize 1 --memory-limit 256mb", 1, "give a higher");
+    machines.run("cluster add 1 --memory-limit 256mb", "memory-limit 256mb");
+    refused("remove 1", 1, "give a higher --memory-limit");
+    machines.run("config set maxmemory 150mb", "");
+    refused("remove 1 --memory-limit 512mb", 1, "maxmemory is 150");
+    machines.run("config set maxmemory 0", "");
+    machines.run("cluster remove 1 --memory-limit 512mb", "has 1 shards");
+    let mut client = Client::of(vec![machines.url(0, 0)]);
+    for key in ["a", "b"] {
+        assert_eq!(
+            client.call::<u32>(&format!("strlen {key}")),
+            (100 << 20) + 1
+        );
+    }
+}
+
+#[test]
+fn a_shard_beyond_the_file_s_takes_over_the_catalog() {
+    let mut machines = Machines::idle();
+    machines.configure(THREE, 1);
+    (0..3).for_each(|machine| machines.start(machine));
+    machines.run("cluster check", "one owner");
+    machines.run("cluster add 1", "shard 1 has joined");
+    let owner = wait_for("the owner's processes", || {
+        Some(machines.reports(0)).filter(|reports| reports.len() == 3)
+    });
+    for report in &owner {
+        signal(report.pid, Signal::SIGSTOP);
+    }
+    let take_over = ["cluster", "take-over", "--timeout=5"];
+    expect(&machines.lab, &take_over, 0, "Shard 1 takes");
+    for report in &owner {
+        signal(report.pid, Signal::SIGCONT);
+    }
+    machines.run("users set web on >password", "");
+    assert!(machines.logs_in(0, "web"));
 }

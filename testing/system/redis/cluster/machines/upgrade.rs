@@ -1,25 +1,91 @@
-//! A cluster of the previous release is upgraded under load. `cargo xtask test` builds that release for this test.
+//! Clusters of earlier releases are upgraded under load. `cargo xtask test` builds those releases for these tests.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use electrode::store::{Store, block_on};
 
 use super::*;
+use crate::redis::cluster::harness::{Cluster, ask};
 use crate::redis::harness::StopOnDrop;
+
+/// The command of a release. Without it the test is skipped.
+fn release(name: &str) -> Option<PathBuf> {
+    let binary = Path::new(crate::ELECTRODE).with_file_name(format!("../releases/{name}"));
+    let reason = "the earlier releases aren't built: use `cargo xtask test`";
+    electrode_testkit::require(binary.exists(), reason).then_some(binary)
+}
+
+#[test]
+fn a_cluster_with_users_for_each_shard_opts_in_to_shared_ones() {
+    let Some((first, previous)) = release("first-cluster").zip(release("previous")) else {
+        return;
+    };
+    has_own_shards();
+    let mut old = launch(timeout_factor()).with(&["--durability=disk"]);
+    old.binary = first;
+    let groups = vec![setup::idle(3, &old), setup::idle(3, &old)];
+    let mut cluster = Cluster::of(groups, &["", ""]);
+    for (group, user) in cluster.iter().zip(["bob", "eve"]) {
+        ask::<()>(group, &format!("acl setuser {user} on >password"));
+    }
+    let users = |cluster: &Cluster| {
+        let of_shard = |shard: usize| {
+            let all: Vec<String> = ask(&cluster[shard], "acl users");
+            ["bob", "eve"].map(|user| all.contains(&user.into()))
+        };
+        [0, 1].map(of_shard)
+    };
+    let count = |cluster: &Cluster, expected: u8| {
+        for key in ["a", "b"] {
+            assert_eq!(
+                cluster.client().call::<u8>(&format!("incr {key}")),
+                expected
+            );
+        }
+    };
+    count(&cluster, 1);
+    for (binary, expected) in [(previous, 2), (crate::ELECTRODE.into(), 3)] {
+        for group in &mut cluster.0 {
+            let epoch = group.wait_ready()[0].epoch;
+            for replica in 0..3 {
+                assert_eq!(group.terminate(replica), Some(0));
+                group.launch_mut(replica).binary.clone_from(&binary);
+                group.spawn(replica);
+                group.wait_ready();
+            }
+            group.wait("the level", |all| all.iter().all(|one| one.epoch > epoch));
+        }
+        cluster.wait_agreed();
+        count(&cluster, expected);
+    }
+    assert_eq!(users(&cluster), [[true, false], [false, true]]);
+
+    let run = |line: &str, code, words| {
+        let line: Vec<_> = line.split(' ').chain(["--timeout=120"]).collect();
+        expect(&cluster[0], &line, code, words)
+    };
+    run("cluster share", 1, "Name the shard");
+    run("cluster share 1", 0, "have the same users");
+    assert_eq!(users(&cluster), [[false, true]; 2]);
+    wait_until("the catalog", || {
+        run("cluster check", 0, "").contains("owns the catalog")
+    });
+    run("users delete eve", 0, "");
+    assert_eq!(users(&cluster), [[false; 2]; 2]);
+    count(&cluster, 4);
+}
 
 #[test]
 fn a_cluster_keeps_its_data_users_files_and_archive() {
-    let previous = Path::new(crate::ELECTRODE).with_file_name("../releases/previous");
-    if !electrode_testkit::require(
-        previous.exists(),
-        "the previous release isn't built: use `cargo xtask test`",
-    ) || !setup::needs(&[setup::Part::Users], "it changes the users file")
-    {
+    let Some(previous) = release("previous") else {
+        return;
+    };
+    if !setup::needs(&[setup::Part::Users], "it changes the users file") {
         return;
     }
     has_own_shards();
-    let mut old = launch(timeout_factor()).with(&["--durability=disk"]);
+    let mut old = launch(timeout_factor()).with(&["--durability=disk", SMALL_LIMIT]);
     old.binary = previous;
     let mut machines = Machines {
         lab: setup::idle(4, &old),
@@ -38,7 +104,11 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
         fs::read_to_string(&file).unwrap() + "\nuser bob on >password\nuser eve on >password\n",
     )
     .unwrap();
-    machines.run(&format!("users load {}", file.display()), "");
+    // Only this replica of shard 1 notes that the file has been applied.
+    let second = redis::Client::open(machines.url(0, 1)).unwrap();
+    let load = super::super::command("acl load");
+    load.exec(&mut second.get_connection().unwrap()).unwrap();
+    wait_until("the file's users", || machines.logs_in(0, "bob"));
     machines.run("users delete bob", "");
     machines.run("users set web on >password", "");
 
