@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -27,7 +28,8 @@ pub(super) struct Needs {
     listeners: Vec<SocketAddr>,
     /// The machine's state directory, which records how many shards run.
     machine: PathBuf,
-    most_shards: u16,
+    /// The number of shards that run until there is such a record, and the most that can.
+    shards: Range<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,12 +44,12 @@ pub(super) struct Resources(Arc<Mutex<Reading>>);
 
 impl Needs {
     /// `None` unless these are the arguments of shard 0.
-    pub(super) fn of(arguments: &Replica, most_shards: u16) -> Option<Needs> {
+    pub(super) fn of(arguments: &Replica, shards: Range<u16>) -> Option<Needs> {
         let listeners = [arguments.resp, arguments.resp_sentinel, arguments.http];
         (arguments.shard == Some(0)).then(|| Needs {
             listeners: listeners.into_iter().flatten().collect(),
             machine: shards::machine_of(arguments),
-            most_shards,
+            shards,
         })
     }
 
@@ -71,7 +73,7 @@ impl Needs {
     }
 
     fn read(&self, replica: SocketAddr) -> Reading {
-        let further = recorded_shards(&self.machine).unwrap_or(self.most_shards)..self.most_shards;
+        let further = recorded_shards(&self.machine).unwrap_or(self.shards.start)..self.shards.end;
         let taken = |protocol, own: &[SocketAddr]| {
             let sockets = bound_sockets(protocol).into_iter();
             let clashes = sockets.flat_map(|other| {

@@ -175,7 +175,8 @@ impl Front {
     ) -> Front {
         let cluster = config.cluster.as_ref();
         self.most_shards = shards::most(arguments, config);
-        self.needs = self.most_shards.and_then(|most| Needs::of(arguments, most));
+        let counts = shard_count(config).zip(self.most_shards);
+        self.needs = counts.and_then(|(first, most)| Needs::of(arguments, first..most));
         (self.settings.cluster, self.settings.config_file) = (cluster.map(Into::into), Some(file));
         self.settings.shard_of_file = arguments
             .shard
