@@ -8,7 +8,7 @@ use super::sets::as_numbers;
 use super::{Call, Done, Failure, family, glob};
 use crate::answer::{Answer, format_double};
 use crate::data::element::Element;
-use crate::data::keyspace::Keyspace;
+use crate::data::keyspace::{Entry, Keyspace};
 use crate::data::tree::Row;
 use crate::data::value::{Hash, Rows, Set, Sorted, hash_of};
 use crate::kv::MAX_RESULT_BYTES;
@@ -203,20 +203,19 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
-    let names = space.names().starting_at(options.start());
-    let hash = |name: &[u8]| space.names().order_of(name);
-    let (cursor, names) = options.page_by(hash, call, names, |name| (name, 0))?;
-    let kind = options.kind.map(<[u8]>::to_ascii_lowercase);
-    let wanted = |name: &&[u8]| {
-        let entry = space.entry(name);
-        entry.is_some_and(|entry| {
-            let own = entry.value.type_name().as_bytes();
-            kind.as_ref().is_none_or(|kind| own == kind)
-        })
+    let entries = space.names().entries_from(options.start());
+    let is_wanted = |entry: &Entry<'_>| {
+        let kind = entry.value.type_name().as_bytes();
+        (options.kind).is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))
+            && !entry.has_expired(space.clocks())
+            && !space.is_hidden(space.selected(), entry.key)
     };
-    let names: Vec<_> = names.into_iter().filter(wanted).collect();
+    let names = entries.map(|entry| (entry.key, is_wanted(&entry)));
+    let hash = |name: &[u8]| space.names().order_of(name);
+    let (cursor, mut names) = options.page_by(hash, call, names, |(name, _)| (name, 0))?;
+    names.retain(|(_, is_wanted)| *is_wanted);
     begin(call, cursor, names.len())?;
-    names.iter().try_for_each(|name| call.bulk(name))
+    names.iter().try_for_each(|(name, _)| call.bulk(name))
 }
 
 fn hscan(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -413,6 +413,18 @@ impl<T: Row> Tree<T> {
         }
     }
 
+    /// Removes the rows for which `keeps` is false. It sees each row once, in order, and this changes each leaf once.
+    pub(crate) fn retain(&mut self, mut keeps: impl FnMut(Raw<'_, T::Spill>) -> bool) {
+        let mut position = 0;
+        while position < self.count {
+            self.change(&self.place(position), |leaf, at| {
+                let growth = leaf.retain(at, &mut keeps);
+                position += leaf.len() - at;
+                growth
+            });
+        }
+    }
+
     /// A tree of rows that are in order.
     pub(crate) fn of<'a>(rows: impl Iterator<Item = T::View<'a>>) -> Tree<T> {
         let mut tree = Tree::default();

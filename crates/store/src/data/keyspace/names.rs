@@ -8,7 +8,7 @@
 
 use smallvec::SmallVec;
 
-use super::entry::EntryRow;
+use super::entry::{Entry, EntryRow};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, IN_LEAF, Writer, little_endian};
 use crate::data::numbered::{ByName, ByNumber};
@@ -349,10 +349,15 @@ impl<'a> Names<'a> {
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = &'a [u8]> {
+        self.entries_from(start).map(|entry| entry.key)
+    }
+
+    /// The same as entries.
+    pub(crate) fn entries_from(self, start: u64) -> impl Iterator<Item = Entry<'a>> {
         let mut markers = self.index.markers.range(&self.place_for(start)).peekable();
         // Only the keys tell the order of markers with the same half of a hash.
         let groups = std::iter::from_fn(move || {
-            let (half, mut keys) = (markers.peek()?.0 >> u8::BITS, SmallVec::<[_; 2]>::new());
+            let (half, mut keys) = (markers.peek()?.0 >> u8::BITS, SmallVec::<[_; 1]>::new());
             while let Some((number, ids)) =
                 markers.next_if(|(number, _)| number >> u8::BITS == half)
             {
@@ -360,21 +365,21 @@ impl<'a> Names<'a> {
                     keys.extend(self.marked(number, same[0]).take(same.len()));
                 }
             }
-            keys.sort_unstable();
+            keys.sort_unstable_by_key(|(hash, entry): &(u64, Entry<'a>)| (*hash, entry.key));
             Some(keys)
         });
         groups
             .flatten()
             .filter(move |(hash, _)| *hash >= start)
-            .map(|(_, key)| key)
+            .map(|(_, entry)| entry)
     }
 
-    /// The keys with a marker's hash and tag, and their whole hashes, from the start of a section on.
-    fn marked(self, number: u64, id: Id) -> impl Iterator<Item = (u64, &'a [u8])> {
+    /// The entries with a marker's hash and tag, and their whole hashes, from the start of a section on.
+    fn marked(self, number: u64, id: Id) -> impl Iterator<Item = (u64, Entry<'a>)> {
         let start = self.index.start_of(id).expect("every marker has a section");
         let tagged = self.entries.tagged_from(SortKey::of(start), number as u8);
-        let hashed = tagged.map(move |entry| (self.order_of(entry.key), entry.key));
-        hashed.filter(move |(hash, key)| hash >> 32 == number >> u8::BITS && *key >= start)
+        let hashed = tagged.map(move |entry| (self.order_of(entry.key), entry));
+        hashed.filter(move |(hash, entry)| hash >> 32 == number >> u8::BITS && entry.key >= start)
     }
 }
 
@@ -385,7 +390,7 @@ mod tests {
     use electrode_vr::SplitMix64;
 
     use super::*;
-    use crate::data::keyspace::{BulkAfter, Database, Entry};
+    use crate::data::keyspace::{BulkAfter, Database};
     use crate::data::value::ValueRef;
 
     /// Keys of one slot, each of which has the marker of another.

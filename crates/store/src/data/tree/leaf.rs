@@ -409,6 +409,30 @@ impl<T: Row> Leaf<T> {
         }
     }
 
+    /// Removes the rows from a position on for which `keeps` is false.
+    pub(super) fn retain(
+        &mut self,
+        from: usize,
+        mut keeps: impl FnMut(Raw<'_, T::Spill>) -> bool,
+    ) -> Growth {
+        let run = self.run();
+        let (kept, removed): (Vec<_>, Vec<_>) =
+            (0..run.len()).partition(|at| *at < from || keeps(run.raw(*at)));
+        let bytes: u64 = removed.iter().map(|at| T::bytes(run.raw(*at))).sum();
+        if !removed.is_empty() {
+            let (mut head, page) = (self.0.take_head(), self.0.page());
+            for at in removed.iter().rev() {
+                head.remove(*at..at + 1, drop);
+            }
+            let rows: Vec<_> = kept.iter().map(|at| page.tagged_row(*at)).collect();
+            self.0 = Block::new(head, &[], T::TAGS != Tags::None, &rows);
+        }
+        Growth {
+            rows: -removed.len().cast_signed(),
+            bytes: -bytes.cast_signed(),
+        }
+    }
+
     /// The position that halves an overfull leaf.
     pub(super) fn middle(&self) -> usize {
         let (page, head) = (self.0.page(), self.0.head());

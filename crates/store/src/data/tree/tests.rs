@@ -209,6 +209,27 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
 }
 
 #[test]
+fn one_pass_removes_any_share_of_the_rows_and_leaves_a_clone_alone() {
+    let mut random = SplitMix64(1);
+    for percent in [0, 3, 50, 97, 100] {
+        let (mut tree, mut model) = (Tree::default(), Model::new());
+        for number in 0..3000_u32 {
+            let value = Some(value(&mut random));
+            change(&mut tree, &mut model, &number.to_be_bytes(), value);
+        }
+        let (before, known, mut seen) = (tree.clone(), model.clone(), Vec::new());
+        model.retain(|_, _| random.next() % 100 < percent);
+        tree.retain(|raw| {
+            seen.push(raw.name().to_vec());
+            model.contains_key(&*raw.name())
+        });
+        assert!(seen.iter().eq(known.keys()));
+        check_against(&tree, &model);
+        check_against(&before, &known);
+    }
+}
+
+#[test]
 fn a_tree_keeps_the_order_of_its_rows() {
     let (mut tree, mut model, mut random) = (Tree::<Pair>::default(), Vec::new(), SplitMix64(1));
     for step in 1..20_000 {

@@ -126,16 +126,15 @@ impl List {
         });
     }
 
-    /// Removes all elements but those at these positions. This reads only the removed ones.
+    /// Removes all elements but those at these positions. This reads the kept or the removed ones, whichever are fewer.
     pub(crate) fn keep(&mut self, positions: Range<usize>) {
         let (before, after) = (0..positions.start, positions.end..self.len());
-        let removed = self
-            .terms(before.clone())
-            .wrapping_add(self.terms(after.clone()));
-        let digest = self
-            .digest()
-            .wrapping_sub(removed)
-            .wrapping_mul(power(INVERSE, positions.start));
+        let kept = match 2 * positions.len() < self.len() {
+            true => self.terms(positions.clone()),
+            false => (self.digest().wrapping_sub(self.terms(before.clone())))
+                .wrapping_sub(self.terms(after.clone())),
+        };
+        let digest = kept.wrapping_mul(power(INVERSE, positions.start));
         for positions in [after, before]
             .into_iter()
             .filter(|positions| !positions.is_empty())
@@ -257,6 +256,7 @@ mod tests {
             check(&|list| list.remove(&[one + 1, other + 1]));
         }
         check(&|list| (0..300).for_each(|_| list.push(End::Right, b"more")));
+        check(&|list| list.keep(3..300));
         check(&|list| list.keep(7..105));
         for number in 0..98 {
             let end = if number % 5 == 0 {

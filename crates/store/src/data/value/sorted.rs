@@ -14,6 +14,9 @@ const PAGE: (usize, usize) = (128, 10_000);
 /// Most members of a [tiny](is_tiny) sorted set.
 const TINY: usize = 32;
 
+/// To remove one part in so many of a large set, or more, a pass over all members is quicker than a search for each.
+const IN_ONE_PASS: usize = 16;
+
 const SIGN: u64 = 1 << 63;
 
 /// A sorted set. Its digest is a sum with a term for each member. A page has the members by rank.
@@ -354,6 +357,20 @@ impl Sorted {
                 terms = terms.wrapping_add(term(hash_of(&member), score));
             }
             self.0.drain(ranks);
+        } else if ranks.len() > self.len() / IN_ONE_PASS {
+            let large = self.0.large();
+            let [first, last] = [ranks.start, ranks.end - 1]
+                .map(|rank| large.extra.get(rank).expect("the set has these ranks"));
+            let removed = by_rank(first.score, &first.member)..=by_rank(last.score, &last.member);
+            large.rows.retain(|raw| {
+                let Rank { score, member } = Member::read(raw);
+                let is_removed = removed.contains(&by_rank(score, &member));
+                if is_removed {
+                    terms = terms.wrapping_add(term(hash_of(&member), score));
+                }
+                !is_removed
+            });
+            large.extra.drain(ranks);
         } else {
             let large = self.0.large();
             for Rank { score, member } in large.extra.iter_from(ranks.start).take(ranks.len()) {
