@@ -19,8 +19,8 @@ use crate::cluster::listing::{Listing, Source};
     subcommand,
     name = "config",
     example = "{command_name} get\n{command_name} get maxmemory\n{command_name} set maxmemory 4gb maxmemory-policy allkeys-lru",
-    note = "The settings are maxmemory, memory-limit, maxmemory-policy, notify-keyspace-events and read-leases. \
-            Several change together or not at all. With a line `shards` they apply to each shard.",
+    note = "The settings are maxmemory, memory-limit, maxmemory-policy, notify-keyspace-events, read-leases, \
+            busy-reply-threshold and timeout. Several change together or not at all. With a line `shards` they apply to each shard.",
     error_code(1, "the group refused the request, and nothing has changed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "the group doesn't answer; a change may have been made")

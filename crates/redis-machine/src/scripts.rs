@@ -10,6 +10,7 @@ pub(crate) mod functions;
 mod header;
 #[cfg(feature = "lua")]
 mod lua;
+mod time_limit;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +28,7 @@ pub use cache::{KEPT_BYTES, TEXTS, digest};
 
 use facts::Facts;
 use functions::Function;
+use time_limit::TimeLimit;
 
 use crate::acl::User;
 use crate::job::Workers;
@@ -35,8 +37,7 @@ use crate::settings::{self, First, stamps};
 use crate::table::{self, AtPrimary, Here, Place};
 use electrode_store::commands::integer;
 
-/// How long the scripts of an op may run on a worker, and in the event loop.
-const TIME: Duration = Duration::from_secs(2);
+/// How long the scripts of an op may run in the event loop. On a worker they get [`settings::SCRIPT_LIMIT`].
 const SHORT_TIME: Duration = Duration::from_millis(5);
 
 /// The same in the simulator, whose seeds must not depend on the speed of the machine.
@@ -47,7 +48,8 @@ const ENOUGH_TIME: Duration = Duration::from_millis(2);
 const ENOUGH_BYTES: usize = 256 << 10;
 
 /// The error of a script that ran for too long.
-pub const TOO_LONG: &str = "BUSY the script ran for more than 2 s: it changed nothing";
+pub const TOO_LONG: &str =
+    "BUSY the script ran for more than busy-reply-threshold: it changed nothing";
 
 /// The error for replies beyond half of the clients' budget. The log copies them.
 const LONG_REPLY: &str = "OOM the memory limit leaves no room for so long a value";
@@ -96,7 +98,7 @@ struct Script<'a> {
 struct Limits {
     /// Whether they are those of a worker.
     long: bool,
-    deadline: Instant,
+    time: TimeLimit,
     /// The bytes that the memory limit leaves for clients.
     budget: usize,
 }
@@ -134,7 +136,10 @@ pub(crate) struct Run {
     budget: usize,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
+    /// The processor time that a long run may take.
+    long_time: Option<Duration>,
     started: Instant,
+    time: TimeLimit,
     /// The commands that were executed, and the answers of the present unit.
     executed: u64,
     answers: Vec<u8>,
@@ -155,6 +160,7 @@ impl Run {
                 values: settings::first(store, flags),
                 op: context.log_op,
             }),
+            long_time: long.then(|| settings::script_limit(store)),
             ..Run::on(
                 store.stage(context, header.seed, long),
                 header,
@@ -182,6 +188,7 @@ impl Run {
     }
 
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
+        let started = Instant::now();
         Run {
             level: stage.level(),
             budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
@@ -192,7 +199,9 @@ impl Run {
             facts: None,
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
-            started: Instant::now(),
+            long_time: None,
+            started,
+            time: TimeLimit::until(started),
             executed: 0,
             answers: Vec::new(),
         }
@@ -249,6 +258,11 @@ impl Run {
 
     fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
         self.started = Instant::now();
+        self.time = match (self.simulated, self.long_time) {
+            (Some(_), _) => TimeLimit::until(self.started + SIMULATED_TIME),
+            (None, Some(time)) => TimeLimit::of_processor(time),
+            (None, None) => TimeLimit::until(self.started + SHORT_TIME),
+        };
         let mut results = Results::default();
         let mut sender = None;
         for unit in Unit::all(body) {
@@ -346,19 +360,10 @@ impl Run {
             }
     }
 
-    fn deadline(&self) -> Instant {
-        self.started
-            + match (self.simulated, self.long) {
-                (Some(_), _) => SIMULATED_TIME,
-                (None, true) => TIME,
-                (None, false) => SHORT_TIME,
-            }
-    }
-
     fn limits(&self) -> Limits {
         Limits {
             long: self.long,
-            deadline: self.deadline(),
+            time: self.time,
             budget: self.budget,
         }
     }
@@ -432,7 +437,7 @@ impl Run {
         if self.answers.len() > self.budget / 2 + ENOUGH_BYTES {
             return Err(Stopped(LONG_REPLY.into()));
         }
-        match unit.atomic && Instant::now() > self.deadline() {
+        match unit.atomic && self.time.is_over() {
             true => Err(Stopped(TOO_LONG.into())),
             false => Ok(()),
         }

@@ -13,9 +13,11 @@ pub mod stamps;
 mod users;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, READ_LEASES};
-use electrode_store::{Kv, Policy};
+use electrode_store::{Kv, Policy, level};
 
 pub use report::{Report, Reports};
 pub(crate) use request::{First, run};
@@ -26,6 +28,18 @@ pub const EVENTS: &str = "notify-keyspace-events";
 
 /// The password of the user `default`. It is no setting of its own, but Redis's CONFIG SET takes it.
 pub const PASSWORD: &str = "requirepass";
+
+/// The milliseconds of processor time after which a script is stopped.
+pub const SCRIPT_LIMIT: &str = "busy-reply-threshold";
+
+/// The older name of that setting in Redis.
+pub const OLD_SCRIPT_LIMIT: &str = "lua-time-limit";
+
+/// The seconds after which an idle client is disconnected; 0: never.
+pub const IDLE_TIMEOUT: &str = "timeout";
+
+/// The default of [`SCRIPT_LIMIT`]. It is also the lowest value: in Redis a lower one stops no script.
+pub const USUAL_SCRIPT_LIMIT: Duration = Duration::from_secs(2);
 
 /// The name of a users file's digest among [`Given`] values.
 pub const USERS_FILE: &str = "users";
@@ -98,11 +112,45 @@ pub const SETTINGS: &[Setting] = &[
         },
         expected: "no, yes (for the primary) or all",
     },
+    Setting {
+        name: SCRIPT_LIMIT,
+        flag: None,
+        parse: |text| number_within(text, 2000..=3_600_000),
+        expected: "2000 to 3600000 milliseconds",
+    },
+    Setting {
+        name: IDLE_TIMEOUT,
+        flag: None,
+        parse: |text| number_within(text, 0..=i32::MAX as u64),
+        expected: "a number of seconds, or 0 for no timeout",
+    },
 ];
+
+/// The value of a setting without a flag, until it is set.
+#[must_use]
+pub fn default_of(name: &str) -> Option<&'static str> {
+    match name {
+        EVENTS => Some(DEFAULT_EVENTS),
+        SCRIPT_LIMIT => Some("2000"),
+        IDLE_TIMEOUT => Some("0"),
+        _ => None,
+    }
+}
+
+/// The value of [`SCRIPT_LIMIT`].
+#[must_use]
+pub fn script_limit(store: &Kv) -> Duration {
+    let stored = store.setting(SCRIPT_LIMIT).and_then(|ms| ms.parse().ok());
+    stored.map_or(USUAL_SCRIPT_LIMIT, Duration::from_millis)
+}
 
 /// Finds a setting by its name, in any case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static Setting> {
+    let name = match name.eq_ignore_ascii_case(OLD_SCRIPT_LIMIT.as_bytes()) {
+        true => SCRIPT_LIMIT.as_bytes(),
+        false => name,
+    };
     let named = |setting: &&Setting| setting.name.as_bytes().eq_ignore_ascii_case(name);
     SETTINGS.iter().find(named)
 }
@@ -110,7 +158,16 @@ pub fn find(name: &[u8]) -> Option<&'static Setting> {
 /// Whether every release that may take part at this level knows a setting's value.
 #[must_use]
 pub fn is_known_at(level: u32, name: &str, value: &str) -> bool {
-    level >= electrode_store::level::CHAINS || (name, value) != (READ_LEASES, "all")
+    level >= needs(name, value).0
+}
+
+/// The level that a setting's value needs, and the first release with that level.
+fn needs(name: &str, value: &str) -> (u32, &'static str) {
+    match (name, value) {
+        (READ_LEASES, "all") => (level::CHAINS, "0.4.0"),
+        (SCRIPT_LIMIT | IDLE_TIMEOUT, _) => (level::FINGERPRINTS, "0.5.0"),
+        _ => (0, "0.3.0"),
+    }
 }
 
 /// The error of CONFIG SET, in Redis's words.
@@ -179,6 +236,11 @@ pub fn given(quota: Option<u64>, policy: Policy, others: OtherFlags) -> Given {
 pub(crate) fn first(store: &Kv, others: OtherFlags) -> Given {
     let policy = store.quota().map_or(others.policy, |_| store.policy());
     given(store.quota(), policy, others)
+}
+
+fn number_within(text: &str, range: RangeInclusive<u64>) -> Option<String> {
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.as_ref().map(u64::to_string)
 }
 
 /// A size with one of Redis's units.

@@ -649,7 +649,7 @@ impl Connection {
     /// Removes all that the replica knows of the connection.
     pub(crate) fn close(mut self, service: &mut Service) {
         self.count_errors(service);
-        self.leave_all(service);
+        self.depart(service);
         self.stop_tracking(service);
         self.stop_monitoring(service);
         self.stop_waiting(service, true);

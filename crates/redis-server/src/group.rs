@@ -22,6 +22,7 @@ mod crowd;
 mod disks;
 mod eviction;
 mod freshness;
+mod idle;
 mod lagging;
 mod leased;
 mod link;
@@ -59,6 +60,7 @@ use disks::DiskReports;
 use electrode_redis_machine::Machine;
 use eviction::Evictor;
 use freshness::Freshness;
+use idle::IdleClients;
 use lagging::GroupClock;
 use leased::LeasedReads;
 use link::Link;
@@ -197,6 +199,7 @@ pub struct Front {
     /// The store's events that the clients haven't been told yet.
     events: VecDeque<Event>,
     standing: Standing,
+    idle: IdleClients,
     sweeps: Sweeps,
     timings: timings::Timings,
     waits: Waits,
@@ -253,6 +256,7 @@ impl Front {
             clock: GroupClock::default(),
             events: VecDeque::new(),
             standing: Standing::default(),
+            idle: IdleClients::default(),
             sweeps: Sweeps::default(),
             timings: timings::Timings::default(),
             waits: Waits::default(),
@@ -294,11 +298,10 @@ impl Front {
         self.send_writes();
         let has_port = self.service.settings.has_port;
         if has_port {
-            self.service
-                .machine
-                .store_mut()
-                .stopwatch()
-                .switch_on(self.service.statistics.slow_from());
+            let mut store = self.service.machine.store_mut();
+            let stopwatch = store.stopwatch();
+            stopwatch.switch_on(self.service.statistics.slow_from());
+            stopwatch.is_monitored = !self.service.monitors.is_empty();
         }
         let is_done = !has_port && self.evictor.is_none() && self.ops.flights.is_empty();
         self.ops
@@ -366,6 +369,7 @@ impl Front {
             self.sharding.deadline(self.now(), Times(self.timeout())),
             self.crowd.deadline(self.timeout()),
             self.sweeps.deadline(),
+            self.idle.deadline(&self.service),
             self.waits.deadline(self.now()),
             self.reads.deadline(self.now()),
             self.leased.deadline(),
@@ -460,6 +464,7 @@ impl Front {
         self.take_indexed();
         self.take_probes();
         self.take_timers();
+        self.close_idle_clients();
     }
 
     fn release_held(&mut self) {
@@ -593,6 +598,7 @@ impl Front {
             .connection
             .waiting_for_room()
             .filter(|_| step == Step::Receive);
+        slot.awaits_command = step == Step::Receive && rank.is_none();
         self.crowd
             .place(id, &mut slot.queued_for_room, rank, self.service.now);
         match step {

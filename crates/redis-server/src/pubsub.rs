@@ -5,6 +5,7 @@
 //! an order of waiting. It is no part of the state, and no write depends on it.
 
 mod channels;
+mod departed;
 mod listing;
 mod notices;
 mod remote;
@@ -49,6 +50,7 @@ pub(crate) struct Hub {
     pub(crate) tracking: Tracking,
     pub(crate) peers: Peers,
     pub(crate) listing: listing::Listing,
+    pub(crate) departed: departed::Departed,
     /// The changes of subscriptions that are on their way through the log, by client.
     pub(crate) pending: BTreeMap<u64, Vec<Item>>,
     /// The letters of `notify-keyspace-events`.
@@ -69,6 +71,7 @@ impl Hub {
             tracking: Tracking::default(),
             peers: Peers::new(front),
             listing: listing::Listing::default(),
+            departed: departed::Departed::default(),
             pending: BTreeMap::new(),
             notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
@@ -243,9 +246,11 @@ impl Hub {
     /// The replica has skipped a part of the log.
     fn on_gap(&mut self) {
         if kept(Rule::SubscriberToldOfGap) {
-            self.channels
-                .local_clients()
-                .for_each(|id| self.clients.order(id, Order::Close));
+            for id in self.clients.ids() {
+                if self.clients[id].listens() && !self.clients[id].identity.is_sentinel {
+                    self.clients.order(id, Order::Close);
+                }
+            }
         }
         self.tracking.invalidate_all(&mut self.clients);
         for front in self.peers.forget_all() {
@@ -258,6 +263,7 @@ impl Hub {
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
         self.waiters.wake(store, &mut self.clients, now);
         self.channels.sweep();
+        self.forget_departed();
         for front in self.peers.tick(now, self.channels.has_local()) {
             self.has_lost_peer |= self.channels.remote.has_server(front);
             self.channels.forget_front(front);
@@ -269,6 +275,7 @@ impl Hub {
         let subscribers = self
             .channels
             .local_clients()
+            .filter(|id| !self.departed.has(*id))
             .chain(self.sentinel_channels.local_clients());
         let others = self.tracking.trackers.keys().chain(self.pending.keys());
         for id in subscribers.chain(others.copied()) {
@@ -278,7 +285,7 @@ impl Hub {
 
     /// When [`Hub::settle`] has to be called again.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.channels.remote.has_ended() {
+        if self.channels.remote.has_ended() || self.can_forget_departed() {
             return Some(Time(0));
         }
         let has_channels = self.channels.has_local() || self.channels.has_remote();

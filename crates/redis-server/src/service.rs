@@ -27,7 +27,9 @@ use crate::room::Room;
 use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::ports::Ports;
-use electrode_redis_machine::settings::{Given, SETTINGS};
+use electrode_redis_machine::settings::{
+    EVENTS, Given, OLD_SCRIPT_LIMIT, SCRIPT_LIMIT, SETTINGS, default_of,
+};
 
 pub(crate) use metrics::Metric;
 pub(crate) use nodes::{Listed, NOT_JOINED, shard_id};
@@ -172,6 +174,8 @@ pub(crate) struct Service {
     pub(crate) monitors: BTreeSet<u64>,
     /// The time of the event loop.
     pub(crate) now: Time,
+    /// The nanoseconds by which the operator has raised the limit of scripts. Any write may wait behind one.
+    pub(crate) longer_scripts: u64,
     /// The number of voters.
     pub(crate) replicas: usize,
     pub(crate) started: Option<Time>,
@@ -210,6 +214,7 @@ impl Service {
             bulk_bytes: crate::group::GATHERED_BYTES,
             monitors: BTreeSet::new(),
             now: Time(0),
+            longer_scripts: 0,
             replicas: 1,
             started: None,
             transfers: Vec::new(),
@@ -338,7 +343,7 @@ impl Service {
             ("save", String::new()),
             ("slowlog-log-slower-than", statistics.slow_after.to_string()),
             ("slowlog-max-len", statistics.slow_kept.to_string()),
-            ("timeout", "0".to_owned()),
+            (OLD_SCRIPT_LIMIT, self.setting(SCRIPT_LIMIT)),
         ];
         // `valkey-cli --cluster reshard` ends without it.
         all.extend((self.is_in_cluster).then(|| ("cluster-databases", "1".to_owned())));
@@ -351,7 +356,11 @@ impl Service {
     pub(crate) fn setting(&self, name: &str) -> String {
         let stored = self.machine.store().setting(name).map(str::to_owned);
         let first = || self.machine.first_settings().remove(name);
-        (stored.or_else(first)).unwrap_or_else(|| self.hub.notify.clone())
+        let default = || match name {
+            EVENTS => self.hub.notify.clone(),
+            _ => default_of(name).unwrap_or_default().into(),
+        };
+        stored.or_else(first).unwrap_or_else(default)
     }
 
     /// The quota in bytes; 0: there is none.

@@ -10,6 +10,7 @@ mod functions;
 pub(crate) mod lab;
 mod lagging;
 mod leases;
+mod limits;
 mod lookups;
 mod memory;
 mod permissions;

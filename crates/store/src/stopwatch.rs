@@ -16,6 +16,9 @@ const LAPS: usize = 1 << 16;
 const SLOW_WORDS: usize = 32;
 const SLOW_WORD_BYTES: usize = 128;
 
+/// Most calls of a script that are kept for MONITOR. Their words are shortened like those of a slow command.
+const MONITORED_CALLS: usize = 1024;
+
 /// Calls of one command, and their time.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -33,6 +36,8 @@ pub struct Lap {
     pub is_in_script: bool,
     /// The shortened words of the last call, if that was slow.
     pub slow: Vec<Vec<u8>>,
+    /// For MONITOR: the database and the shortened words of each call that this script has made.
+    pub monitored: Vec<(u8, Vec<Vec<u8>>)>,
 }
 
 impl Lap {
@@ -47,6 +52,8 @@ impl Lap {
 #[derive(Debug, Default)]
 pub struct Stopwatch {
     slow_from: Option<Duration>,
+    /// Whether a client has sent MONITOR.
+    pub is_monitored: bool,
     seed: u64,
     units: usize,
     /// When the last lap began, unless it has ended.
@@ -58,6 +65,7 @@ impl Clone for Stopwatch {
     fn clone(&self) -> Stopwatch {
         Stopwatch {
             slow_from: self.slow_from,
+            is_monitored: self.is_monitored,
             ..Stopwatch::default()
         }
     }
@@ -157,6 +165,17 @@ impl Stopwatch {
                     ..Lap::default()
                 },
             ),
+        }
+    }
+
+    /// Keeps a call of the running script for MONITOR.
+    pub fn show_in_script(&mut self, db: u8, words: &[&[u8]]) {
+        if self.is_monitored
+            && self.running.is_some()
+            && let Some(script) = self.laps.last_mut()
+            && script.monitored.len() < MONITORED_CALLS
+        {
+            script.monitored.push((db, shortened(words)));
         }
     }
 

@@ -5,9 +5,7 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::settings::{KEY, SINCE};
 use electrode_vr::OpNumber;
 
-use super::{
-    DEFAULT_EVENTS, Given, PASSWORD, SETTINGS, disks, find, ports, refusal, report, users,
-};
+use super::{Given, PASSWORD, SETTINGS, default_of, disks, find, ports, refusal, report, users};
 use crate::acl::User;
 
 /// The answer's items, or an error.
@@ -98,7 +96,8 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
 /// Each name, followed by its value.
 fn get(state: &mut State<'_>) -> Reply {
     let pairs = SETTINGS.iter().flat_map(|setting| {
-        let value = state.get(setting.name).unwrap_or(DEFAULT_EVENTS.into());
+        let default = || default_of(setting.name).unwrap_or_default().into();
+        let value = state.get(setting.name).unwrap_or_else(default);
         [setting.name.to_owned(), value]
     });
     array(&pairs.collect::<Vec<_>>())
@@ -127,8 +126,9 @@ fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
         .iter()
         .find(|(name, value)| !super::is_known_at(level, name, value))
     {
+        let (_, release) = super::needs(name, value);
         let why =
-            format!("'{value}' needs every replica to run 0.4.0 or later: finish the upgrade");
+            format!("'{value}' needs every replica to run {release} or later: finish the upgrade");
         return Err(refusal(name.as_bytes(), &why));
     }
     if let Some(rule) = password {

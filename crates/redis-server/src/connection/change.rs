@@ -106,7 +106,10 @@ impl Connection {
         for [name, value] in pairs {
             if let Some(setting) = settings::find(name) {
                 let value = setting.value(value)?;
+                let level = service.level.unwrap_or(level::LATEST);
+                let is_known = settings::is_known_at(level, setting.name, &value);
                 match self.is_upgrading(service) {
+                    _ if !is_known && value == service.setting(setting.name) => {}
                     true if setting.name == EVENTS => change.own.push(Own::Events(value)),
                     true if value == service.setting(setting.name) => {}
                     _ => of_group.extend([setting.name.into(), value.into()]),

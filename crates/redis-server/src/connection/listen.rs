@@ -200,6 +200,17 @@ impl Connection {
         }
     }
 
+    /// The same for a connection that ends. The hub takes over many subscriptions, and ends them in steps.
+    pub(super) fn depart(&mut self, service: &mut Service) {
+        if self.subscriptions.len() <= AT_ONCE {
+            return self.leave_all(service);
+        }
+        for kind in Kind::SUBSCRIBED {
+            let names = std::mem::take(self.subscriptions.named(kind));
+            service.hub.departed.add(self.client.id, kind, names);
+        }
+    }
+
     pub(super) fn listen(&self, service: &mut Service, kind: Kind, name: &[u8]) {
         service
             .hub

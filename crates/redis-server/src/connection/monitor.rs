@@ -1,6 +1,6 @@
-//! MONITOR: the commands that arrive at this replica, as lines of text.
+//! MONITOR: the commands that arrive at this replica or that its scripts call, as lines of text.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::rc::Rc;
 
 use electrode_redis_machine::table::{self, Here, Place};
@@ -33,25 +33,40 @@ impl Connection {
         if sub.unwrap_or(command).flags.contains(Flags::ADMIN) {
             return;
         }
-        let (now, db, peer) = (wall_time(), self.db, self.client.peer);
-        let mut line = format!("{}.{:06} [{db} {peer}]", now.as_secs(), now.subsec_micros());
         let public = match table::locate(words[0]).map(|found| found.1) {
             Some(Place::Here(Here::Auth)) => 1,
             Some(Place::Here(Here::Hello)) => 2,
             _ => words.len(),
         };
-        for (at, word) in words.iter().enumerate() {
-            if !quote(if at < public { word } else { b"(redacted)" }, &mut line) {
+        let hidden = std::iter::repeat_n(&b"(redacted)"[..], words.len().saturating_sub(public));
+        let words = words.iter().copied().take(public).chain(hidden);
+        service.show_to_monitors((self.db, &self.client.peer), words);
+    }
+}
+
+impl Service {
+    /// Sends the monitors a command of a database, and of a client's address or `lua`.
+    pub(crate) fn show_to_monitors<'a>(
+        &mut self,
+        (db, source): (u8, &dyn Display),
+        words: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let now = wall_time();
+        let mut line = format!(
+            "{}.{:06} [{db} {source}]",
+            now.as_secs(),
+            now.subsec_micros()
+        );
+        for word in words {
+            if !quote(word, &mut line) {
                 break;
             }
         }
         let line: Rc<str> = line.into();
-        service.want_probe(service.now);
-        for monitor in &service.monitors {
-            service
-                .hub
-                .clients
-                .send(*monitor, Message::Monitored(Rc::clone(&line), service.now));
+        self.want_probe(self.now);
+        for monitor in &self.monitors {
+            let message = Message::Monitored(Rc::clone(&line), self.now);
+            self.hub.clients.send(*monitor, message);
         }
     }
 }

@@ -73,7 +73,7 @@ impl Ops {
         let timeout = service.settings.timeout_ns();
         let deadline = service
             .now
-            .plus(timeout)
+            .plus(timeout + service.longer_scripts)
             .plus(if is_long { LONG_TIMEOUT } else { 0 });
         let mut parts = VecDeque::from(parts);
         let first = parts.pop_front().expect("an op has a part");

@@ -298,6 +298,9 @@ impl Front {
         if let Some(letters) = store.setting(EVENTS) {
             letters.clone_into(&mut self.service.hub.notify);
         }
+        let raise = settings::script_limit(&store).saturating_sub(settings::USUAL_SCRIPT_LIMIT);
+        self.service.longer_scripts = u64::try_from(raise.as_nanos()).unwrap_or(0);
+        self.idle.follow(&store, self.service.now);
         let stored = store.setting(USERS).and_then(|digest| digest.parse().ok());
         let digest = stored.unwrap_or_else(|| self.own.users.digest());
         let removals = Removals::after(&store, self.own.removals);

@@ -34,6 +34,8 @@ pub(super) struct Slot {
     pub(super) connection: Connection,
     /// Whether it is in the queue of those that have something to do.
     pub(super) is_ready: bool,
+    /// Whether its last step has left it waiting for its client.
+    pub(super) awaits_command: bool,
     /// Whether the front has taken its request.
     pub(super) is_asking: bool,
     /// The commands of that request that a lease has admitted, until they are counted.
@@ -94,6 +96,7 @@ impl Slot {
             id,
             connection,
             is_ready: false,
+            awaits_command: false,
             is_asking: false,
             leased_reads: 0,
             membership: Membership::default(),
@@ -113,6 +116,11 @@ impl Slot {
         self.socket.is_drained &= !readable && !hung_up;
         self.socket.is_full &= !writable && !hung_up;
         self.socket.hung_up |= hung_up;
+    }
+
+    /// Since when it has had nothing to do; `None`: it has something.
+    pub(super) fn idle_since(&self) -> Option<Time> {
+        (self.awaits_command && !self.is_ready && !self.is_asking).then_some(self.moved)
     }
 
     /// Whether a blocked client may still get an element.

@@ -386,6 +386,27 @@ fn a_monitor_sees_commands_but_no_passwords() {
     assert_eq!(lab.say(&monitor, b""), "");
 }
 
+#[cfg(feature = "lua")]
+#[test]
+fn a_monitor_sees_the_first_calls_of_a_script() {
+    let mut lab = Lab::new("");
+    let [stream, monitor] = [lab.connect(), lab.connect()];
+    lab.say(&monitor, b"monitor\r\n");
+    let writes = "redis.call('select', 3) for i = 1, 2000 do redis.call('incr', 'n') end";
+    for (name, script) in [
+        ("eval", writes),
+        ("eval_ro", "return redis.call('get', 'n')"),
+    ] {
+        // The second call of a script that only reads stays out of the log.
+        (0..2).for_each(|_| _ = lab.say(&stream, &command(&[name, script, "0"])));
+    }
+    let seen = lab.say(&monitor, b"");
+    let count = |line| seen.matches(line).count();
+    assert_eq!(count(r#"[0 lua] "select" "3""#), 2);
+    assert_eq!(count(r#"[3 lua] "incr" "n""#), 2 * 1023);
+    assert_eq!(count(r#"[0 lua] "get" "n""#), 2);
+}
+
 #[test]
 fn info_counts_errors_by_code_and_by_command() {
     let mut lab = Lab::new("");

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use electrode_store::stopwatch::Stopwatch;
+use electrode_store::stopwatch::{Lap, Stopwatch};
 
 use super::writes::Sent;
 use crate::service::Service;
@@ -33,6 +33,7 @@ impl Timings {
     /// Counts the reads that a client has just made.
     pub(super) fn count_reads(&mut self, service: &mut Service, id: u64) {
         for lap in self.of_reads.take() {
+            show_calls(service, &lap);
             service.statistics.count_lap(&lap);
             if !lap.slow.is_empty() {
                 service
@@ -44,8 +45,10 @@ impl Timings {
 
     /// Counts what the store has executed. A slow command delays all clients, so it is logged wherever it came from.
     pub(super) fn count_ops(&mut self, service: &mut Service) {
-        let (mut store, mut own) = (service.machine.store_mut(), None::<(u64, Vec<u64>)>);
+        let machine = service.machine.clone();
+        let (mut store, mut own) = (machine.store_mut(), None::<(u64, Vec<u64>)>);
         for lap in store.stopwatch().take() {
+            show_calls(service, &lap);
             own = own.filter(|(seed, _)| *seed == lap.seed).or_else(|| {
                 let at = self.sent.iter().rposition(|(seed, _)| *seed == lap.seed)?;
                 self.sent.remove(at)
@@ -60,5 +63,12 @@ impl Timings {
                     .log_slow(id.and_then(|id| service.hub.clients.get(*id)), lap);
             }
         }
+    }
+}
+
+/// Shows the monitors the calls of a script.
+fn show_calls(service: &mut Service, lap: &Lap) {
+    for (db, words) in &lap.monitored {
+        service.show_to_monitors((*db, &"lua"), words.iter().map(Vec::as_slice));
     }
 }

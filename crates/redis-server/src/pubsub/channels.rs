@@ -199,7 +199,7 @@ impl Channels {
     ) {
         self.each_listener(channel, |client, pattern| {
             if (by_patterns || pattern.is_none())
-                && let Some(text) = text(&clients[client].identity)
+                && let Some(text) = clients.get(client).and_then(|known| text(&known.identity))
             {
                 let (channel, text) = (channel.into(), text.into());
                 clients.send(

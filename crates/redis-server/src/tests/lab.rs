@@ -128,56 +128,60 @@ impl Lab {
 
     /// Polls the front until it only waits for clients or for time.
     pub(crate) fn settle(&mut self) {
-        loop {
-            let (now, mut requests) = (Time(self.now * MS), Vec::new());
-            let mut replica = Local {
-                disk_is_low: self.disk_is_low,
-                read_leased: &|_, _| None,
-                backup_lease: &|| self.lease,
-                conflicts: &self.conflicts,
-                serves_reads: false,
-                read_counts: &mut Default::default(),
-                clock: &mut || now,
-                envelope: Envelope {
-                    group: GroupId(1),
-                    epoch: 0,
-                    sender: 0,
-                    flags: 0,
-                },
-                epoch: &self.epoch,
-                addresses: &[],
-                client_keys: None,
-                admin_key: None,
-                view: self.view,
-                leads: !self.is_backup && self.view.is_some_and(|view| view.0 % 3 == 0),
-                health: match (self.has_quorum, self.is_catching_up) {
-                    (true, false) => electrode_driver::Health::Serving,
-                    (true, true) => electrode_driver::Health::CatchingUp,
-                    (false, _) => electrode_driver::Health::NoQuorum,
-                },
-                lagging: 0,
-                unresponsive: self.unresponsive,
-                commit: self.commit,
-                latest_loss: Default::default(),
-                voters_with: &|_| self.voters_with,
-                kept_state: true,
-                replies: &mut self.replies,
-                requests: &mut requests,
-            };
-            self.front.poll(&mut replica, &mut self.sockets);
-            requests.retain(|_| !self.is_broken);
-            let is_due = self
-                .front
-                .deadline()
-                .is_some_and(|deadline| deadline <= now);
-            if requests.is_empty() && !is_due && !self.front.has_jobs() {
-                return;
-            }
-            for (question, op) in requests {
-                let reply = self.answer(question, &op);
-                self.replies.push((question, View(0), reply));
-            }
+        while self.poll() {}
+    }
+
+    /// Polls it once, and answers its requests. Returns whether it has more to do.
+    pub(crate) fn poll(&mut self) -> bool {
+        let (now, mut requests) = (Time(self.now * MS), Vec::new());
+        let mut replica = Local {
+            disk_is_low: self.disk_is_low,
+            read_leased: &|_, _| None,
+            backup_lease: &|| self.lease,
+            conflicts: &self.conflicts,
+            serves_reads: false,
+            read_counts: &mut Default::default(),
+            clock: &mut || now,
+            envelope: Envelope {
+                group: GroupId(1),
+                epoch: 0,
+                sender: 0,
+                flags: 0,
+            },
+            epoch: &self.epoch,
+            addresses: &[],
+            client_keys: None,
+            admin_key: None,
+            view: self.view,
+            leads: !self.is_backup && self.view.is_some_and(|view| view.0 % 3 == 0),
+            health: match (self.has_quorum, self.is_catching_up) {
+                (true, false) => electrode_driver::Health::Serving,
+                (true, true) => electrode_driver::Health::CatchingUp,
+                (false, _) => electrode_driver::Health::NoQuorum,
+            },
+            lagging: 0,
+            unresponsive: self.unresponsive,
+            commit: self.commit,
+            latest_loss: Default::default(),
+            voters_with: &|_| self.voters_with,
+            kept_state: true,
+            replies: &mut self.replies,
+            requests: &mut requests,
+        };
+        self.front.poll(&mut replica, &mut self.sockets);
+        requests.retain(|_| !self.is_broken);
+        let is_due = self
+            .front
+            .deadline()
+            .is_some_and(|deadline| deadline <= now);
+        if requests.is_empty() && !is_due && !self.front.has_jobs() {
+            return false;
         }
+        for (question, op) in requests {
+            let reply = self.answer(question, &op);
+            self.replies.push((question, View(0), reply));
+        }
+        true
     }
 
     fn context(&self) -> Context {

@@ -130,6 +130,8 @@ impl Running {
             self.is_paused |= refusal == PAUSED;
             return Err("ERR Script attempted to access a non local key in a cluster node".into());
         }
+        let db = self.stage.db();
+        self.stage.stopwatch.show_in_script(db, words);
         let items = |items: &[Answer<'_>]| {
             items
                 .iter()

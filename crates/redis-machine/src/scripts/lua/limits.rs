@@ -1,10 +1,9 @@
 //! The limits of a script.
 
 use std::cell::Cell;
-use std::time::Instant;
 
 use super::reply;
-use crate::scripts::{LONG_REPLY, Limits, TOO_LONG};
+use crate::scripts::{LONG_REPLY, Limits, TOO_LONG, TimeLimit};
 
 /// Most bytes of its values, on a worker and in the event loop.
 pub(super) const MEMORY: usize = 256 << 20;
@@ -28,7 +27,7 @@ thread_local! {
     /// As in [`Limits`].
     static BUDGET: Cell<usize> = const { Cell::new(usize::MAX) };
     /// The end of the running script's time, unless it is over, and whether it runs on a worker.
-    static LIMITS: Cell<(Option<Instant>, bool)> = const { Cell::new((None, true)) };
+    static LIMITS: Cell<(Option<TimeLimit>, bool)> = const { Cell::new((None, true)) };
 }
 
 /// Most bytes of the running script's values on a worker.
@@ -42,7 +41,7 @@ pub(super) struct Deadline;
 
 impl Deadline {
     pub(super) fn start(limits: Limits) {
-        LIMITS.set((Some(limits.deadline), limits.long));
+        LIMITS.set((Some(limits.time), limits.long));
         BUDGET.set(limits.budget);
         STACK_START.set(stack_position());
     }
@@ -63,7 +62,10 @@ impl Deadline {
     )]
     pub(super) fn check(self) -> mlua::Result<()> {
         has_stack()?;
-        if LIMITS.get().0.is_some_and(|end| Instant::now() < end) {
+        if let (Some(mut time), long) = LIMITS.get()
+            && !time.is_over()
+        {
+            LIMITS.set((Some(time), long));
             return Ok(());
         }
         Deadline::expire();
