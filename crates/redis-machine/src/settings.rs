@@ -115,8 +115,9 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         name: SCRIPT_LIMIT,
         flag: None,
-        parse: |text| number_within(text, 2000..=3_600_000),
-        expected: "2000 to 3600000 milliseconds",
+        // Nothing stops an endless script earlier, and this setting can't be changed meanwhile.
+        parse: |text| number_within(text, 2000..=60_000),
+        expected: "2000 to 60000 milliseconds",
     },
     Setting {
         name: IDLE_TIMEOUT,

@@ -1,16 +1,19 @@
 //! The limits of memory while the number of shards changes. The machines must hold the shards, and the shards the data.
 //! So a limit rises before slots move, and falls afterwards.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use electrode_redis_machine::settings::{self, LEAST_MEMORY_MIB};
+use electrode_redis_server::cluster::INCOMPLETE;
 use electrode_replica::query::Answer;
 use electrode_store::cluster::{Shard, Survey};
 use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, footprint_within};
 use indicatif::HumanBytes;
 
 use super::moving::report;
+use super::plan::{Goal, Transfer, plan};
 use super::shards::Shards;
 use crate::admin_request::{Failure, Group};
 
@@ -77,7 +80,8 @@ impl<'a> Memory<'a> {
         self.given.unwrap_or(self.present)
     }
 
-    /// Fails if the smallest machine can't hold the new number of shards. An operator who gives the limit only gets a warning.
+    /// Fails if the smallest machine can't hold the new number of shards. It only warns if the operator has given the limit, or
+    /// if the shards run already.
     pub(super) fn check_machines(
         &self,
         answers: &[Answer],
@@ -99,51 +103,46 @@ impl<'a> Memory<'a> {
             HumanBytes(limit),
             HumanBytes(bytes)
         );
-        if self.given.is_some() {
+        if self.given.is_some() || count <= present {
             report(&format!("warning: {problem}"));
             return Ok(());
         }
         let same_total = limit / u64::from(count) * u64::from(present);
-        bail!(Failure::Refused(match same_total.min(highest) >> 20 {
-            mib @ LEAST_MEMORY_MIB.. =>
-                format!("{problem}: add --memory-limit {mib}mb. Nothing was changed"),
-            _ if highest >> 20 >= LEAST_MEMORY_MIB =>
-                format!("{problem}: add --memory-limit {LEAST_MEMORY_MIB}mb. Nothing was changed"),
-            _ => format!("{problem}: use fewer shards. Nothing was changed"),
-        }))
+        let remedy = match highest >> 20 {
+            LEAST_MEMORY_MIB.. => {
+                let mib = (same_total.min(highest) >> 20).max(LEAST_MEMORY_MIB);
+                format!("add --memory-limit {mib}mb")
+            }
+            _ => "use fewer shards".into(),
+        };
+        bail!(Failure::Refused(format!(
+            "{problem}: {remedy}. Nothing was changed"
+        )))
     }
 
-    /// Fails if the data of these shards, evenly spread, would exceed the limits of the new number.
-    pub(super) fn check_data(
-        &self,
-        shards: &Shards,
-        (present, count): (Shard, Shard),
-    ) -> Result<()> {
-        let surveys = shards.numbers().map(|shard| shards.survey(shard));
-        let surveys = surveys.collect::<Result<Vec<_>>>()?;
-        let serving = surveys.iter().filter(|survey| has_slots(survey)).count();
-        let is_merging = count < present && usize::from(count) < serving;
-        if self.is_cache || !is_merging && self.wanted() >= self.present {
-            return Ok(());
+    /// Fails if a shard's data would exceed its limits once the goal is reached. A cache evicts instead, which is reported.
+    pub(super) fn check_data(&self, shards: &Shards, goal: &Goal) -> Result<()> {
+        for (shard, size) in estimates(shards, goal)? {
+            let is_tighter = size.gains_slots || self.wanted() < self.present;
+            let problem = if is_tighter && size.footprint >= footprint_within(self.wanted()) {
+                Some((self.excess(size.footprint), "give a higher --memory-limit"))
+            } else if size.gains_slots && size.bytes >= self.quota {
+                let [bytes, quota] = [size.bytes, self.quota].map(HumanBytes);
+                let excess = format!("{bytes} of keys and values, and maxmemory is {quota}");
+                Some((excess, "raise it by `electrode config set`"))
+            } else {
+                None
+            };
+            match problem {
+                None => {}
+                Some((excess, _)) if self.is_cache => report(&format!(
+                    "warning: shard {shard} will evict keys: it gets about {excess}"
+                )),
+                Some((excess, remedy)) => bail!(Failure::Refused(format!(
+                    "shard {shard} would have about {excess}: {remedy}. Nothing was changed"
+                ))),
+            }
         }
-        let share =
-            |size: fn(&Survey) -> u64| surveys.iter().map(size).sum::<u64>() / u64::from(count);
-        let (footprint, bytes) = (share(|one| one.footprint), share(|one| one.bytes));
-        ensure!(
-            footprint < footprint_within(self.wanted()),
-            Failure::Refused(format!(
-                "each of {count} shards would have {}: give a higher --memory-limit. Nothing was changed",
-                self.excess(footprint)
-            ))
-        );
-        ensure!(
-            !is_merging || bytes < self.quota,
-            Failure::Refused(format!(
-                "each of {count} shards would have {} of keys and values, and maxmemory is {}: raise it by `electrode config set`. Nothing was changed",
-                HumanBytes(bytes),
-                HumanBytes(self.quota)
-            ))
-        );
         Ok(())
     }
 
@@ -156,20 +155,25 @@ impl<'a> Memory<'a> {
         )
     }
 
-    /// Sets the limit before any slot moves, unless it falls. The same value is set too, which completes an interrupted change.
+    /// Sets a higher limit before shards are drained. A leaving shard without slots may be down, and miss it.
     pub(super) fn raise(&self) -> Result<()> {
-        match self.given {
-            Some(limit) if limit >= self.present => self.set(limit),
-            _ => Ok(()),
-        }
-    }
-
-    /// Sets a lower limit after the slots have moved, if every shard's data fit. Hash tags can make one shard much larger than the others.
-    pub(super) fn lower(&self, shards: &Shards) -> Result<()> {
-        let Some(limit) = self.given.filter(|limit| *limit < self.present) else {
+        let Some(limit) = self.given.filter(|limit| *limit > self.present) else {
             return Ok(());
         };
-        for shard in shards.numbers().filter(|_| !self.is_cache) {
+        self.set(limit).or_else(|error| match error.downcast_ref() {
+            Some(Failure::Unconfirmed(why)) if why.starts_with(INCOMPLETE) => Ok(()),
+            _ => Err(error),
+        })
+    }
+
+    /// Sets the limit after the slots have moved; a lower one only if every shard's data fit. Hash tags can make one shard
+    /// much larger than its estimate.
+    pub(super) fn finish(&self, shards: &Shards) -> Result<()> {
+        let Some(limit) = self.given else {
+            return Ok(());
+        };
+        let may_not_fit = limit < self.present && !self.is_cache;
+        for shard in shards.numbers().filter(|_| may_not_fit) {
             let footprint = shards.survey(shard)?.footprint;
             ensure!(
                 footprint < footprint_within(limit),
@@ -179,22 +183,71 @@ impl<'a> Memory<'a> {
                 ))
             );
         }
-        self.set(limit)
+        self.set(limit)?;
+        report(&format!(
+            "each shard has {MEMORY_LIMIT} {}",
+            as_argument(limit)
+        ));
+        Ok(())
     }
 
     fn set(&self, limit: u64) -> Result<()> {
-        let value = as_argument(limit);
-        let name = MEMORY_LIMIT.as_bytes();
-        self.group
-            .run(&[b"config", b"set", name, value.as_bytes()])?;
-        report(&format!("each shard has {MEMORY_LIMIT} {value}"));
-        Ok(())
+        let (name, value) = (MEMORY_LIMIT.as_bytes(), as_argument(limit));
+        let words: [&[u8]; 4] = [b"config", b"set", name, value.as_bytes()];
+        self.group.run(&words).map(drop)
     }
 }
 
-fn has_slots(survey: &Survey) -> bool {
-    let member = survey.cluster.as_ref().filter(|own| own.is_member());
-    member.is_some_and(|own| own.map.slots_of(own.shard).count() > 0)
+/// A shard's data, as the memory limit and as the quota count them.
+#[derive(Clone, Copy, Default)]
+struct Estimate {
+    footprint: u64,
+    bytes: u64,
+    gains_slots: bool,
+}
+
+/// The shards' data once a goal is reached, if the slots of each shard are equally large. It asks only the shards that have
+/// slots: the others may not run.
+fn estimates(shards: &Shards, goal: &Goal) -> Result<BTreeMap<Shard, Estimate>> {
+    let first = shards.survey(0)?.cluster;
+    let map = first.context("shard 0 hasn't joined the cluster")?.map;
+    let mut present = BTreeMap::new();
+    for shard in shards
+        .numbers()
+        .filter(|shard| map.slots_of(*shard).count() > 0)
+    {
+        let Survey {
+            footprint, bytes, ..
+        } = shards.survey(shard)?;
+        present.insert(
+            shard,
+            Estimate {
+                footprint,
+                bytes,
+                gains_slots: false,
+            },
+        );
+    }
+    let mut after = present.clone();
+    for Transfer {
+        source,
+        target,
+        slots,
+    } in plan(goal, &map, &shards.numbers().collect())?
+    {
+        let share = |all: u64| all * slots.len() as u64 / map.slots_of(source).count() as u64;
+        let Estimate {
+            footprint, bytes, ..
+        } = present[&source];
+        let source = after.entry(source).or_default();
+        source.footprint -= share(footprint);
+        source.bytes -= share(bytes);
+        let target = after.entry(target).or_default();
+        target.footprint += share(footprint);
+        target.bytes += share(bytes);
+        target.gains_slots = true;
+    }
+    Ok(after)
 }
 
 impl fmt::Display for Memory<'_> {

@@ -40,6 +40,7 @@ pub(super) fn plan(goal: &Goal, map: &SlotMap, shards: &BTreeSet<Shard>) -> Resu
         .filter(|shard| counts[shard] > 0)
         .collect();
     let (sources, targets) = match goal {
+        Goal::Drain(drained) if drained.is_empty() => return Ok(Vec::new()),
         Goal::Add(added) => (&serving | added, added.clone()),
         Goal::Drain(drained) if serving.is_subset(drained) => (drained.clone(), shards - drained),
         Goal::Drain(drained) => (drained.clone(), &serving - drained),

@@ -186,17 +186,15 @@ impl<'a> Resizing<'a> {
         })
     }
 
-    /// The limits of memory for a change to so many shards. `None`: neither the number nor the limit changes.
-    fn memory(&self, shards: &Shards, count: Shard) -> Result<Option<Memory<'a>>> {
-        if count == self.present && self.memory_limit.is_none() {
+    /// Checks the limits of memory for a change to so many shards, and prints it. `None`: no limit has to be set.
+    fn memory(&self, shards: &Shards, count: Shard, goal: &Goal) -> Result<Option<Memory<'a>>> {
+        if self.listing.source == Source::NoCatalog && self.memory_limit.is_none() {
             return Ok(None);
         }
         self.expect_catalog()?;
         let memory = Memory::of(self.group, self.memory_limit)?;
-        if count > self.present || self.memory_limit.is_some() {
-            memory.check_machines(&self.status(0), (self.present, count))?;
-        }
-        memory.check_data(shards, (self.present, count))?;
+        memory.check_machines(&self.status(0), (self.present, count))?;
+        memory.check_data(shards, goal)?;
         report(&format!(
             "each machine goes from {} to {count} shards, each with {memory}",
             self.present
@@ -223,11 +221,12 @@ impl<'a> Resizing<'a> {
             self.check_machines(&staying, count)?;
             refuse(&State::settled(&staying)?.1)?;
         }
-        let memory = self.memory(&staying, count)?;
+        targets.iter().try_for_each(|shard| shards.expect(*shard))?;
+        let goal = Goal::Add(targets.clone());
+        let memory = self.memory(&shards, count, &goal)?;
         if self.options.only_plans {
-            return moving::run(&shards, &Goal::Add(targets), &new, self.options);
+            return moving::run(&shards, &goal, &new, self.options);
         }
-        memory.iter().try_for_each(Memory::raise)?;
         self.forget(&staying, &removed)?;
         if stored()?.is_some_and(|stored| stored < count) {
             at_owner(&staying, Some(&Action::Resize(count)))?;
@@ -245,8 +244,10 @@ impl<'a> Resizing<'a> {
         }
         // The sessions may be older than the new groups.
         let shards = shards.with(&config, self.group)?;
-        let summary = moving::run(&shards, &Goal::Add(targets), &[], self.options)?;
-        memory.iter().try_for_each(|memory| memory.lower(&shards))?;
+        let summary = moving::run(&shards, &goal, &[], self.options)?;
+        memory
+            .iter()
+            .try_for_each(|memory| memory.finish(&shards))?;
         Ok(summary)
     }
 
@@ -270,16 +271,15 @@ impl<'a> Resizing<'a> {
         let (full, empty): (Vec<Shard>, Vec<Shard>) = leaving
             .iter()
             .partition(|shard| states.iter().flatten().any(|state| state.needs(**shard)));
-        // A shard that has no slots, or that can't start, can always be removed.
-        let memory = self.memory(&shards.without(&empty), count)?;
-        memory.iter().try_for_each(Memory::raise)?;
-        if !full.is_empty() {
-            moving::run(
-                &shards.without(&empty),
-                &Goal::Drain(full.into_iter().collect()),
-                &[],
-                self.options,
-            )?;
+        let (running, moves_slots) = (shards.without(&empty), !full.is_empty());
+        let goal = Goal::Drain(full.into_iter().collect());
+        if moves_slots {
+            refuse(&State::settled(&running)?.1)?;
+        }
+        let memory = self.memory(&running, count, &goal)?;
+        if moves_slots {
+            memory.iter().try_for_each(Memory::raise)?;
+            moving::run(&running, &goal, &[], self.options)?;
         }
         if self.options.only_plans {
             return Ok("Nothing was changed.\n".into());
@@ -288,7 +288,7 @@ impl<'a> Resizing<'a> {
         self.forget(&staying, &leaving)?;
         memory
             .iter()
-            .try_for_each(|memory| memory.lower(&staying))?;
+            .try_for_each(|memory| memory.finish(&staying))?;
         Ok(format!(
             "The cluster has {count} shards. Each machine renames the others' directories to retired-shard-*, which you can delete.\n"
         ))

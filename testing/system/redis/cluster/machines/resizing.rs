@@ -111,7 +111,9 @@ fn a_change_without_ports_or_memory_is_refused_before_it_begins() {
     refused("remove 1", 1, "give a higher --memory-limit");
     machines.run("config set maxmemory 150mb", "");
     refused("remove 1 --memory-limit 512mb", 1, "maxmemory is 150");
-    machines.run("config set maxmemory 0", "");
+    machines.run("config set maxmemory-policy allkeys-lru", "");
+    machines.run("cluster remove 1 --plan", "shard 0 will evict keys");
+    machines.run("config set maxmemory 0 maxmemory-policy noeviction", "");
     machines.run("cluster remove 1 --memory-limit 512mb", "has 1 shards");
     let mut client = Client::of(vec![machines.url(0, 0)]);
     for key in ["a", "b"] {
@@ -142,4 +144,33 @@ fn a_shard_beyond_the_file_s_takes_over_the_catalog() {
     }
     machines.run("users set web on >password", "");
     assert!(machines.logs_in(0, "web"));
+}
+
+#[test]
+fn a_shard_that_cannot_start_is_removed_together_with_a_serving_one() {
+    let mut machines = Machines::idle();
+    machines.configure(THREE, 2);
+    (0..3).for_each(|machine| machines.start(machine));
+    machines.run("cluster check", "one owner");
+    machines.count(0, 1);
+    machines.configure(THREE, 3);
+    (0..3).for_each(|machine| signal(machines.pid(machine), Signal::SIGHUP));
+    wait_until("the empty shard", || {
+        let check = machines.lab.run(&["cluster", "check"]);
+        check.status.success() && String::from_utf8_lossy(&check.stdout).contains("\n2 ")
+    });
+    // A file in place of its directory keeps a shard from starting again.
+    for report in wait_for("its processes", || {
+        Some(machines.reports(2)).filter(|reports| reports.len() == 3)
+    }) {
+        let directory = machines.lab.state_dir(report.index.into()).join("shard-2");
+        signal(report.pid, Signal::SIGKILL);
+        fs::rename(&directory, directory.with_file_name("away")).unwrap();
+        fs::write(directory, "").unwrap();
+    }
+    let remove = "cluster remove 1 2 --memory-limit 600mb --timeout=15";
+    let remove: Vec<_> = remove.split(' ').collect();
+    expect(&machines.lab, &remove, 0, "has 1 shards");
+    machines.run("config get memory-limit", &(600 << 20).to_string());
+    machines.count(0, 2);
 }
