@@ -7,65 +7,21 @@
 //! would look like gaps.
 
 pub(crate) mod adaptive;
-mod addresses;
-mod ahead;
-mod arriving;
-mod backup_reads;
-mod bad_path;
-mod by_client;
-mod checkpoint;
-mod client_table;
-mod conflicts;
-mod contact;
-pub mod delegation;
-mod divergence;
-mod doubt;
 mod durability;
 mod epochs;
 mod fast_path;
-mod fitness;
-mod follower;
-mod grants;
-mod holder;
-mod lease;
-mod leaving;
-mod life;
+mod leadership;
 mod log;
-pub(crate) mod log_clock;
-pub(crate) mod log_readers;
-mod meeting;
 mod model;
-mod normal;
-mod old_copy;
-mod op_time;
+pub(crate) mod normal;
 mod output;
-mod outvoted;
-mod pacing;
-mod pre_vote;
-mod progress;
-mod read_index;
-mod reader;
-mod recovery;
-mod registrations;
-mod renewal;
-mod repair;
+mod reads;
 mod replica_set;
-mod requests;
-mod resolving;
-pub(crate) mod retention;
-mod round_trip;
-pub mod saved;
-pub mod sent_away;
-mod settings;
-mod slow_disks;
-mod stalls;
+mod scripts;
+mod sessions;
 mod start;
-mod state_source;
-mod state_transfer;
-pub mod stored;
+pub(crate) mod state_transfer;
 mod view_change;
-mod wait;
-pub(crate) mod window;
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -87,38 +43,42 @@ use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
 use crate::terms::{DIGESTS, FOUNDS, INCARNATIONS, LEASES, Past};
 
-pub use arriving::Arriving;
-use backup_reads::BackupReads;
-pub use backup_reads::ReadCounts;
-use bad_path::Plainly;
-use checkpoint::Checkpoint;
-use client_table::ClientTable;
-pub use conflicts::Conflicts;
-use divergence::Comparison;
-use doubt::Jitter;
 use durability::Disk;
+pub use durability::stored;
+use durability::stored::StoredCheckpoint;
+pub use fast_path::delegation;
 use fast_path::{Fast, Held};
-use follower::Follower;
-pub use holder::Leased;
+use leadership::bad_path::Plainly;
+use leadership::doubt::Jitter;
 use log::Log;
-use log_clock::LogClock;
-use meeting::Meeting;
-use op_time::OpTime;
+use normal::log_clock::LogClock;
+use normal::op_time::OpTime;
+use normal::requests::{Asker, Primary};
+use normal::round_trip::RoundTrip;
 use output::Output;
-use outvoted::OutvotedFile;
-use progress::Progress;
-use reader::Reader;
-use recovery::Recovering;
-use registrations::Registrations;
-use repair::Repairs;
-use requests::{Asker, Primary};
-use round_trip::RoundTrip;
-use sent_away::SentAway;
+use reads::backup_reads::BackupReads;
+pub use reads::backup_reads::ReadCounts;
+pub use reads::conflicts::Conflicts;
+pub use reads::holder::Leased;
+use sessions::client_table::ClientTable;
+use sessions::registrations::Registrations;
 use start::FirstStart;
-use state_source::Shown;
+use start::meeting::Meeting;
+use start::recovery::Recovering;
+pub use start::saved;
+pub use state_transfer::arriving::Arriving;
+use state_transfer::checkpoint::Checkpoint;
+use state_transfer::divergence::Comparison;
+use state_transfer::follower::Follower;
+use state_transfer::outvoted::OutvotedFile;
+use state_transfer::progress::Progress;
+use state_transfer::reader::Reader;
+use state_transfer::repair::Repairs;
+use state_transfer::state_source::Shown;
 use state_transfer::{Obstacle, Partial, Transfer};
-use stored::StoredCheckpoint;
 use view_change::ViewChange;
+pub use view_change::sent_away;
+use view_change::sent_away::SentAway;
 
 /// No group ever reaches views above this. Messages that name one are ignored, so that no
 /// arithmetic on views can overflow.
@@ -175,7 +135,7 @@ struct Peer {
     knows_receipts: Option<bool>,
     /// The last renewal of this view between it and this replica.
     renewed: LifeSign,
-    slow: slow_disks::SlowReport,
+    slow: leadership::slow_disks::SlowReport,
 }
 
 impl Peer {
@@ -218,7 +178,7 @@ pub struct Replica<S: StateMachine> {
     log: Log,
     /// How much of the log is on disk. Unused in memory mode.
     disk: Disk,
-    speed: slow_disks::DiskSpeed,
+    speed: leadership::slow_disks::DiskSpeed,
     adaptive: adaptive::Adaptive,
     commit: OpNumber,
     /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
@@ -233,12 +193,12 @@ pub struct Replica<S: StateMachine> {
     checkpointed: OpNumber,
     /// Bytes of the entries executed since then.
     unsaved_bytes: usize,
-    aging: retention::Aging,
+    aging: state_transfer::retention::Aging,
     /// An earlier checkpoint that a peer is fetching. The log reaches back to it.
     pinned: Option<Checkpoint<S::Snapshot>>,
     /// An operator's tool that reads the state.
     reader: Option<Reader<S::Snapshot>>,
-    log_readers: log_readers::LogReaders,
+    log_readers: state_transfer::log_readers::LogReaders,
     peers: Vec<Peer>,
     primary: Primary,
     reads: BackupReads,
@@ -251,9 +211,9 @@ pub struct Replica<S: StateMachine> {
     early: BTreeMap<OpNumber, Held>,
     view_change: ViewChange,
     jitter: Jitter,
-    contact: contact::Contact,
+    contact: leadership::contact::Contact,
     /// The latest sign of life of a primary.
-    heard_of: Option<life::Heard>,
+    heard_of: Option<leadership::life::Heard>,
     transfer: Option<Transfer<S::Snapshot>>,
     /// The nanoseconds until the first answer of the last transfer.
     state_round_trip: u64,
@@ -333,7 +293,7 @@ impl<S: StateMachine> Replica<S> {
             checkpoint: None,
             checkpointed: OpNumber(0),
             unsaved_bytes: 0,
-            aging: retention::Aging::default(),
+            aging: state_transfer::retention::Aging::default(),
             pinned: None,
             reader: None,
             log_readers: Default::default(),
@@ -346,7 +306,7 @@ impl<S: StateMachine> Replica<S> {
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),
             jitter: Jitter::default(),
-            contact: contact::Contact::default(),
+            contact: leadership::contact::Contact::default(),
             heard_of: None,
             transfer: None,
             state_round_trip: 0,

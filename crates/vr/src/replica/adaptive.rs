@@ -9,8 +9,8 @@ mod votes;
 
 use super::Replica;
 use super::fast_path::AfterFence;
-use super::log_clock::needs_disk;
-use super::resolving::is_request;
+use super::normal::log_clock::needs_disk;
+use super::scripts::resolving::is_request;
 use crate::effect::{TailWrite, Write};
 use crate::epoch::GroupReply;
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};

@@ -5,14 +5,16 @@
 //! wait for `Persisted`. Promises, and the log that a view begins with, are written at view changes
 //! alone. They are durable before any message that follows from them leaves.
 
+pub mod stored;
+pub(super) mod wait;
+
 use alloc::sync::Arc;
 
 use super::Replica;
 use super::adaptive::DirtyFlag;
-use super::checkpoint::{Checkpoint, empty_content};
-use super::recovery::Recovering;
-use super::saved::SavedState;
-use super::stored::{Backlog, Stored, StoredCheckpoint};
+use super::start::recovery::Recovering;
+use super::start::saved::SavedState;
+use super::state_transfer::checkpoint::{Checkpoint, empty_content};
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
 use crate::epoch::Epoch;
@@ -23,6 +25,7 @@ use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::status::Status;
+use stored::{Backlog, Stored, StoredCheckpoint};
 
 /// How the log on disk compares to the one in memory.
 #[derive(Clone, Copy, Debug, Default, Hash)]

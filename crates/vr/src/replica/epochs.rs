@@ -6,14 +6,16 @@
 //! the one that decided it. One thing is new: a replica that has seen the end of an epoch tells the
 //! others of it ([`NewEpoch`]).
 
+pub(super) mod addresses;
+
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::fast_path::AfterFence;
-use super::meeting::Meeting;
-use super::recovery::Recovering;
-use super::requests::Asker;
+use super::normal::requests::Asker;
+use super::start::meeting::Meeting;
+use super::start::recovery::Recovering;
 use super::{Peer, Replica};
 use crate::effect::Write;
 use crate::epoch::{Epoch, GroupReply, Member, Standing, Wish};

@@ -5,12 +5,14 @@
 //! Fence and an Arm. After a Fence or a Claim only the kernel's records and its answer come in. The
 //! step that needed the Fence or the Claim waits here.
 
+pub mod delegation;
+
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::Replica;
-use super::checkpoint::Checkpoint;
-use super::leaving::Leaving;
+use super::leadership::leaving::Leaving;
+use super::state_transfer::checkpoint::Checkpoint;
 use crate::effect::{FastPathCommand, FastPathEvent, Input};
 use crate::epoch::Epoch;
 use crate::ids::{LifeSign, OpNumber, ReplicaId, Time, View};

@@ -3,10 +3,10 @@
 //! the same, and time-outs are events that may happen.
 
 use super::Replica;
-use super::doubt::{Doubt, Jitter};
-use super::registrations::Registrations;
+use super::leadership::doubt::{Doubt, Jitter};
 use super::replica_set::ReplicaSet;
-use super::sent_away::SentAway;
+use super::sessions::registrations::Registrations;
+use super::view_change::sent_away::SentAway;
 use crate::ids::{ClientId, LifeSign, Nonce, OpNumber, QuotaClass, Time, Token};
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};

@@ -1,16 +1,21 @@
 //! Normal operation (VR Revisited, section 4.1): the primary orders, the backups follow, both
 //! execute in order.
 
+pub(crate) mod log_clock;
+pub(super) mod op_time;
+pub(super) mod requests;
+pub(super) mod round_trip;
+pub(crate) mod window;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
 use super::adaptive::SyncRequest;
-use super::client_table::Bounds;
 use super::fast_path::Held;
-use super::grants::Grants;
 use super::log::wire_bytes;
-use super::requests::{Flight, Primary};
+use super::reads::grants::Grants;
+use super::sessions::client_table::Bounds;
 use crate::MAX_REPLICAS;
 use crate::config::WINDOW_BYTES;
 use crate::effect::FastPathCommand;
@@ -20,6 +25,7 @@ use crate::migrated::Migrated;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
+use requests::{Flight, Primary};
 
 /// From this length on XXH3 is much faster than SipHash.
 const BULK_BYTES: usize = 256;

@@ -6,9 +6,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::requests::Asker;
-use super::saved::Tail;
-use super::stored::StoredCheckpoint;
+use super::durability::stored::StoredCheckpoint;
+use super::normal::requests::Asker;
+use super::start::saved::Tail;
 use crate::effect::{Effect, FastPathCommand, Note, Promise, TailWrite, Write};
 use crate::epoch::Epoch;
 use crate::ids::{ReplicaId, View};

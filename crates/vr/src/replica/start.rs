@@ -15,16 +15,20 @@
 //! from the start: with fewer, a failure could leave a majority that knows nothing of it. So they
 //! compare it with their settings.
 
+pub(super) mod meeting;
+pub(super) mod old_copy;
+pub(super) mod recovery;
+pub mod saved;
+
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Replica;
-use super::client_table::ClientTable;
 use super::durability::read_back;
 use super::log::chain;
 use super::replica_set::ReplicaSet;
-use super::saved::{SavedState, Tail};
+use super::sessions::client_table::ClientTable;
 use crate::config::{Config, Start};
 use crate::effect::Write;
 use crate::epoch::Epoch;
@@ -35,6 +39,7 @@ use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::status::Status;
 use crate::terms::{BEGINS_WITH, FIRST_LEVEL, Terms};
+use saved::{SavedState, Tail};
 
 /// For how many retries a new replica waits for its Bootstrap after another one said that there is
 /// a group already. Any replica may have begun the group, and its Bootstrap messages may get lost.

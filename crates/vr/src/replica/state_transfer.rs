@@ -9,6 +9,19 @@
 //! its transfer: the next replica that is asked, in this view or a later one, is asked for the rest
 //! alone.
 
+pub(super) mod arriving;
+pub(super) mod checkpoint;
+pub(super) mod divergence;
+pub(super) mod follower;
+pub(crate) mod log_readers;
+pub(super) mod outvoted;
+pub(super) mod pacing;
+pub(super) mod progress;
+pub(super) mod reader;
+pub(super) mod repair;
+pub(crate) mod retention;
+pub(super) mod state_source;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -16,7 +29,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::checkpoint::{Checkpoint, empty_content};
 use super::fast_path::{AfterFence, Held};
 use super::log::{chain, wire_bytes};
 use super::{Arriving, Replica};
@@ -27,6 +39,7 @@ use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::status::Status;
+use checkpoint::{Checkpoint, empty_content};
 
 /// After so many questions in vain a recovering replica begins anew: the replica that it asks may
 /// have died.

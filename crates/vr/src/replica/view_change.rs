@@ -5,16 +5,18 @@
 //! fetches it (`state_transfer`), and replaces its own in one step (rules 2, 3, 12). Only then is
 //! it normal in the new view.
 
+pub mod sent_away;
+
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
 use super::adaptive::Verdict;
-use super::doubt::Doubt;
 use super::fast_path::AfterFence;
+use super::leadership::doubt::Doubt;
+use super::normal::requests::Primary;
 use super::replica_set::ReplicaSet;
-use super::requests::Primary;
 use super::state_transfer::Purpose;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::members::Members;

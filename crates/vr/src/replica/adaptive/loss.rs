@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use crate::epoch::GroupReply;
 use crate::ids::{OpNumber, UnixTime};
 use crate::replica::Replica;
-use crate::replica::client_table::ClientTable;
-use crate::replica::log_clock::LossEvent;
-use crate::replica::requests::Asker;
+use crate::replica::normal::log_clock::LossEvent;
+use crate::replica::normal::requests::Asker;
+use crate::replica::sessions::client_table::ClientTable;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 

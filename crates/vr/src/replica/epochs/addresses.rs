@@ -1,0 +1,97 @@
+//! Addresses and incarnations (protocol.md, rules 34 and 35).
+//!
+//! The driver decides where a replica is reached. The core only copies those addresses into the
+//! member list, and stops a replica whose index another incarnation has taken.
+
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::epoch::{Epoch, Member, Standing};
+use crate::ids::{ClientId, GroupId, ReplicaId};
+use crate::message::Message;
+use crate::replica::Replica;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+impl<S: StateMachine> Replica<S> {
+    /// Sets the address at which the driver reaches each replica, by index, this one included.
+    /// `None`: all are those of the member list.
+    pub fn set_addresses(&mut self, addresses: Option<Arc<[String]>>) {
+        self.addresses = addresses;
+    }
+
+    /// Whether this replica leads a quorum, or follows a live primary.
+    #[must_use]
+    pub fn is_in_working_group(&self) -> bool {
+        self.status == Status::Normal && self.has_live_primary()
+    }
+
+    /// The reply to a replica of this group and epoch that isn't a member at its address.
+    #[must_use]
+    pub fn reply_to_outsider(&self, group: GroupId, epoch: u32) -> Option<Message> {
+        if self.status == Status::Starting {
+            // A group that has changed its members counts this replica as one of them.
+            let asks = self.first_start.may_join() && group != GroupId(0) && epoch > 0;
+            return asks.then(|| self.hello().into());
+        }
+        let tells = group == self.group && self.epoch.number > 0 && epoch <= self.epoch.number;
+        (tells && kept(Rule::OutsidersTold)).then(|| self.new_epoch().into())
+    }
+
+    fn address_of(&self, replica: ReplicaId) -> Option<&String> {
+        let used = self.addresses.as_ref();
+        let used = used.and_then(|all| all.get(replica.index()));
+        used.or(self.epoch.member(replica).map(|member| &member.address))
+    }
+
+    /// Whether a later epoch gives this replica's index to another incarnation. Then it stops.
+    pub(in crate::replica) fn is_superseded_in(&mut self, epoch: &Epoch) -> bool {
+        let own = self.members.own();
+        let since = epoch.incarnation(own);
+        let elsewhere = |member: &&Member| Some(&member.address) != self.address_of(own);
+        let successor = epoch.member(own).filter(elsewhere);
+        let Some(successor) = successor.filter(|_| since > self.epoch.number) else {
+            return false;
+        };
+        self.out.unfit(alloc::format!(
+            "it was replaced: since epoch {since}, replica {own} is the one at {}. If this one is to take over again, stop that \
+             one, and start this one with an empty state directory",
+            successor.address
+        ));
+        true
+    }
+
+    /// The primary starts an epoch that lists the members at the addresses where they answer.
+    pub(in crate::replica) fn record_addresses(&mut self) {
+        let has_moved = |member: &Member| {
+            let replica = member.replica;
+            member.standing != Standing::Former
+                && self.address_of(replica) != Some(&member.address)
+                && self.is_ready(replica).is_ok()
+        };
+        if self.addresses.is_none() || !self.epoch.members.iter().any(has_moved) {
+            return;
+        }
+        let changes = self.is_closing() || self.primary.pending.contains_key(&ClientId::GROUP);
+        if changes || self.primary.turns_away() || !self.primary.has_room(&self.config.limits) {
+            return;
+        }
+        let Ok(members) = self.epoch.successor(self.epoch.members.clone()) else {
+            return;
+        };
+        let members = members.into_iter().map(|mut member| {
+            if let Some(address) = self.address_of(member.replica)
+                && has_moved(&member)
+            {
+                member.address.clone_from(address);
+            }
+            member
+        });
+        let members: Vec<Member> = members.collect();
+        if self.can_work(&members).is_ok() {
+            self.enqueue(self.epoch.change(&members, self.epoch.level()));
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Reads that a backup answers from its own state, under a lease or by a read index (docs/internals/reads.md).
+
+use alloc::vec::Vec;
+
+use crate::ids::{OpNumber, ReplicaId, Time, View};
+use crate::message::{ReadIndex, Receipt, Reply};
+use crate::payload::Payload;
+use crate::replica::Replica;
+use crate::replica::normal::requests::Asker;
+use crate::replica::reads::conflicts::Conflicts;
+use crate::replica::reads::holder::{Holder, Leased};
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+/// What a read waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Awaits {
+    /// The end of the batch of inputs in which it came.
+    Flush,
+    /// The reply to a request that was sent at this time or later.
+    Index(Time),
+    /// The execution of this op. Then it is answered at this time of the elapsed clock.
+    Op(OpNumber, u64),
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Read {
+    asker: Asker,
+    op: Payload,
+    since: Time,
+    awaits: Awaits,
+}
+
+/// A backup's reads and lease in one view.
+#[derive(Clone, Debug, Default, Hash)]
+pub(in crate::replica) struct BackupReads {
+    /// In the order of their arrival.
+    waiting: Vec<Read>,
+    /// The kernel's last op, if that was loaded after the last read came.
+    accepted: Option<OpNumber>,
+    holder: Holder,
+    conflicts: Conflicts,
+    /// The op of the last receipt.
+    reported: OpNumber,
+    /// Whether this replica takes no lease, in any view.
+    declines_lease: bool,
+}
+
+/// How many reads a replica has taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ReadCounts {
+    /// Under its own lease.
+    pub leased: u64,
+    /// The others, which have waited for another replica.
+    pub others: u64,
+}
+
+impl<S: StateMachine> Replica<S> {
+    pub(in crate::replica) fn follows_view(&self, view: View) -> bool {
+        self.status == Status::Normal && !self.is_primary() && view == self.view
+    }
+
+    /// Whether it is a backup that answers [nearby](crate::RequestNumber::NEARBY) reads itself.
+    #[must_use]
+    pub fn serves_reads(&self) -> bool {
+        let primary = self.members.primary(self.view);
+        self.follows_view(self.view)
+            && self.members.votes()
+            && (self.members.quorum() <= 2 || self.leases_reads() || !kept(Rule::IndexByQuorum))
+            && self.peers[primary.index()].knows_leases == Some(true)
+            && !self.is_catching_up()
+            && !self.is_outvoted()
+    }
+
+    pub(in crate::replica) fn on_read_at_backup(&mut self, asker: Asker, op: Payload) {
+        let limits = &self.config.limits;
+        let has_room = self.reads.waiting.len() < limits.queue
+            && op.len() <= limits.queue_bytes / limits.queue;
+        if !has_room || crate::SyncRequest::decode(&op).is_some() || !self.machine.is_read(&op) {
+            return self.send_away(asker, Reply::NotPrimary);
+        }
+        self.reads.accepted = None;
+        self.reads.waiting.push(Read {
+            asker,
+            op,
+            since: self.now,
+            awaits: Awaits::Flush,
+        });
+    }
+
+    /// Whether reads wait here. A backup then wakes for each Prepare, which may bring the commit number.
+    #[must_use]
+    pub fn has_waiting_reads(&self) -> bool {
+        !self.reads.waiting.is_empty()
+    }
+
+    /// The kernel has accepted ops up to here. Without this an armed backup uses no lease for the reads that came before.
+    pub fn note_accepted(&mut self, last_op: OpNumber) {
+        self.reads.accepted = Some(last_op);
+    }
+
+    /// The lease for reads that had arrived by `now`, if this backup has one. `accepted` is the kernel's last op, which
+    /// has to be loaded after that time.
+    #[must_use]
+    pub fn backup_lease(&self, now: Time, accepted: OpNumber) -> Option<Leased> {
+        let last_op = match kept(Rule::LeaseReadSeesKernel) {
+            true => self.log.op().max(accepted),
+            false => self.log.op(),
+        };
+        let leased = self.reads.holder.leased(now.max(self.now), last_op);
+        leased.filter(|_| self.follows_view(self.view) && !self.is_outvoted())
+    }
+
+    /// The ops that reads under that lease have to wait for.
+    #[must_use]
+    pub fn conflicts(&self) -> &Conflicts {
+        &self.reads.conflicts
+    }
+
+    /// The reads since the start.
+    #[must_use]
+    pub fn read_counts(&self) -> ReadCounts {
+        self.read_counts
+    }
+
+    /// Adds reads, also those that a client in this process has answered itself. They keep a backup's lease alive.
+    pub fn count_reads(&mut self, now: Time, counts: ReadCounts) {
+        self.read_counts.leased += counts.leased;
+        self.read_counts.others += counts.others;
+        if self.leases_to_backups()
+            && self.serves_reads()
+            && !self.is_stopping
+            && !self.reads.declines_lease
+        {
+            self.reads.holder.want(now, self.config.timing.lease);
+        }
+    }
+
+    /// The process is about to end, so it asks for no further lease. Returns until when writes may wait for it.
+    pub fn stop_leasing(&mut self, now: Time) -> Time {
+        let (holder, timing) = (&mut self.reads.holder, &self.config.timing);
+        self.is_stopping = true;
+        match holder.give_up(now, timing.lease) {
+            // A request may still be on its way.
+            true => now.plus(timing.longest_grant() * 3 / 2),
+            false => now,
+        }
+    }
+
+    /// Counts a read, unless it is the read index of another replica's clients.
+    pub(in crate::replica) fn count_read(&mut self, op: &[u8], is_leased: bool) {
+        let count = u64::from(!self.machine.is_urgent(op));
+        let (leased, others) = if is_leased { (count, 0) } else { (0, count) };
+        self.count_reads(self.now, ReadCounts { leased, others });
+    }
+
+    /// After each step, so that a client in this process finds the table complete.
+    pub(in crate::replica) fn index_conflicts(&mut self) {
+        let (reads, lease) = (&mut self.reads, self.config.timing.lease);
+        if reads.holder.is_active(self.now, lease) {
+            (reads.conflicts).follow(&self.log, self.commit, &self.machine);
+        }
+    }
+
+    pub(in crate::replica) fn flush_reads(&mut self) {
+        self.send_receipt();
+        if self.reads.waiting.is_empty() {
+            return;
+        }
+        let accepted = match self.fast.armed() {
+            true => self.reads.accepted.take(),
+            false => Some(self.log.op()),
+        };
+        let leased = accepted.and_then(|accepted| self.backup_lease(self.now, accepted));
+        let (mut waiting, mut sent) = (core::mem::take(&mut self.reads.waiting), None);
+        waiting.retain_mut(|read| {
+            if read.awaits == Awaits::Flush {
+                self.count_read(&read.op, leased.is_some());
+                read.awaits = match leased {
+                    Some(leased) => self.conflict_of(&read.op, leased),
+                    None => Awaits::Index(*sent.get_or_insert_with(|| self.ask_for_index())),
+                };
+            }
+            !self.ends(read)
+        });
+        self.reads.waiting = waiting;
+    }
+
+    fn conflict_of(&self, read: &[u8], leased: Leased) -> Awaits {
+        let conflicts = &self.reads.conflicts;
+        let last = match conflicts.reaches(leased.last_op) {
+            true => conflicts.last_for(|name| self.machine.keys(read, name)),
+            false => leased.last_op,
+        };
+        // The state decides which keys a read names, such as none for a key that expires, and that op may change this.
+        let last = match last > self.commit {
+            true => last.max(conflicts.last_write()),
+            false => last,
+        };
+        Awaits::Op(last, leased.elapsed.max(conflicts.elapsed()))
+    }
+
+    /// Replies to a read that waits no longer, or sends its client to the primary. Returns whether it did.
+    fn ends(&mut self, read: &Read) -> bool {
+        match read.awaits {
+            Awaits::Op(op, elapsed) if op <= self.commit => {
+                let result = self.machine.read_at(elapsed, &read.op);
+                let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
+                self.reply(read.asker, reply);
+            }
+            _ if self.gives_up_at(read) <= self.now => {
+                self.send_away(read.asker, Reply::NotPrimary);
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn gives_up_at(&self, read: &Read) -> Time {
+        read.since.plus(self.config.timing.view_change)
+    }
+
+    /// Returns the request's time.
+    fn ask_for_index(&mut self) -> Time {
+        let nonce = self.reads.holder.nonce;
+        let nonce = nonce.unwrap_or_else(|| self.fresh_nonce());
+        let request = self.reads.holder.request(self.view, nonce, self.now);
+        self.out.send(self.members.primary(self.view), request);
+        request.sent
+    }
+
+    pub(in crate::replica) fn on_read_index(&mut self, from: ReplicaId, reply: ReadIndex) {
+        let longest = self.config.timing.longest_grant();
+        let is_possible = reply.lease <= longest;
+        let is_primarys = self.follows_view(reply.view) && self.leads(from, reply.view);
+        if !(is_possible && is_primarys && self.reads.holder.on_reply(self.now, &reply, longest)) {
+            return;
+        }
+        let is_covered = |read: &Read| match read.awaits {
+            Awaits::Index(sent) => sent <= reply.sent || !kept(Rule::IndexAfterArrival),
+            Awaits::Flush | Awaits::Op(..) => false,
+        };
+        let Some(commit) = reply.commit else {
+            return self.send_reads_away(Reply::NotPrimary, is_covered);
+        };
+        let waiting = self.reads.waiting.iter_mut();
+        for read in waiting.filter(|read| is_covered(read)) {
+            read.awaits = Awaits::Op(commit, reply.elapsed);
+        }
+        self.learn_commit(commit);
+    }
+
+    fn send_reads_away(&mut self, reply: Reply, is_meant: impl Fn(&Read) -> bool) {
+        let meant = self.reads.waiting.extract_if(.., |read| is_meant(read));
+        for read in meant.collect::<Vec<_>>() {
+            self.send_away(read.asker, reply.clone());
+        }
+    }
+
+    /// The view is over for this replica, and so is its lease.
+    pub(in crate::replica) fn end_reads(&mut self) {
+        self.send_reads_away(Reply::Unavailable, |_| true);
+        self.reads = BackupReads {
+            declines_lease: self.reads.declines_lease,
+            ..BackupReads::default()
+        };
+    }
+
+    /// The machine may have been paused without its clock counting that. No lease from before now holds.
+    pub fn distrust_leases(&mut self) {
+        self.forget_lease();
+        self.reads.holder = Holder::default();
+    }
+
+    /// As a backup this replica asks for no lease, so no write waits for it.
+    pub fn decline_lease(&mut self) {
+        self.reads.declines_lease = true;
+    }
+
+    /// Writes needn't wait for a holder's disk.
+    fn send_receipt(&mut self) {
+        let (holder, op) = (&self.reads.holder, self.log.op());
+        let is_due = op > self.durable().max(self.reads.reported)
+            && !self.gives_receipts()
+            && holder.is_active(self.now, self.config.timing.lease);
+        if let Some(nonce) = holder.nonce.filter(|_| is_due) {
+            self.reads.reported = op;
+            let view = self.view;
+            (self.out).send(self.members.primary(view), Receipt { view, nonce, op });
+        }
+    }
+
+    pub(in crate::replica) fn tick_reads(&mut self) {
+        let due = self.reads.holder.deadline(self.config.timing.lease);
+        if due.is_some_and(|at| at <= self.now) {
+            self.ask_for_index();
+        }
+    }
+
+    pub(in crate::replica) fn reads_deadline(&self) -> Option<Time> {
+        let first = self.reads.waiting.first();
+        let renewal = self.reads.holder.deadline(self.config.timing.lease);
+        first
+            .map(|read| self.gives_up_at(read))
+            .into_iter()
+            .chain(renewal)
+            .min()
+    }
+}

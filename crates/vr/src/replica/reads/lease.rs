@@ -1,0 +1,166 @@
+//! Reads, and the lease that lets a primary answer them alone (VR Revisited, section 6.3;
+//! protocol.md, rule 15).
+//!
+//! A backup that acknowledges joins no newer view for `Timing::lease` from then. When f of them
+//! have acknowledged an op, no newer view can begin before the lease has passed since the op was
+//! first sent. The reason is that they acknowledged it after that, and that f backups and this
+//! primary are one more than any other quorum can do without. It makes no difference whether user
+//! space or the kernel acknowledged, or how often.
+//!
+//! The primary's state has to have every op that earlier views may have decided: the whole log that
+//! its view began with. Clocks need not agree, only run about equally fast.
+
+use alloc::vec::Vec;
+
+use crate::ids::{OpNumber, Time, UnixTime};
+use crate::message::{Entry, Reply};
+use crate::payload::Payload;
+use crate::replica::Replica;
+use crate::replica::adaptive::SyncRequest;
+use crate::replica::normal::requests::Asker;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// The part of a lease (one in so many) by which clocks may drift apart while it lasts.
+pub(in crate::replica) const DRIFT: u64 = 8;
+
+impl<S: StateMachine> Replica<S> {
+    /// Answers a read from this replica's own state if the lease holds. Otherwise the read goes
+    /// through the log, and by that renews the lease. Reads leave no trace, so one that is asked
+    /// again is answered again.
+    pub(in crate::replica) fn on_read(&mut self, asker: Asker, op: Payload) {
+        let Asker {
+            client, request, ..
+        } = asker;
+        if self.primary.turns_away() && kept(Rule::ResignedPrimaryReadsNothing) {
+            return self.reply(asker, Reply::Unavailable);
+        }
+        // This is checked before the op runs: a read that goes through the log runs once, when its
+        // turn comes.
+        let is_sync = SyncRequest::decode(&op).is_some();
+        if !is_sync && !self.machine.is_read(&op) {
+            return self.reply(asker, Reply::NotRead);
+        }
+        let is_leased = self.lease_holds() && self.leases_reads() && !is_sync;
+        self.count_read(&op, is_leased);
+        if is_leased {
+            if self.machine.is_urgent(&op) {
+                self.announce_commit();
+            }
+            let result = self.machine.read_at(self.elapsed_at(self.now), &op);
+            let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
+            return self.reply(asker, reply);
+        }
+        // Behind long ops or slow disks a client repeats its read many times, and the copies would fill the window.
+        if self.is_behind_data() || self.waits_for_slow_disks() {
+            let mut waiting = self
+                .log
+                .entries_after(self.commit)
+                .chain(&self.primary.queue);
+            if waiting.any(|entry| (entry.client, entry.request) == (client, request)) {
+                return;
+            }
+        }
+        if !self.primary.has_room(&self.config.limits) {
+            return self.reply_busy(asker);
+        }
+        self.primary.enqueue(Entry {
+            client,
+            request,
+            time: UnixTime::default(),
+            op,
+        });
+    }
+
+    /// Answers a read that had arrived by `now`, if this replica leads and its lease holds then. It is
+    /// for a client in this process, and for a read that no backup waits for.
+    #[must_use]
+    pub fn read_leased(&self, now: Time, op: &[u8]) -> Option<Vec<u8>> {
+        let now = now.max(self.now);
+        let may = self.holds_primary_lease(now);
+        may.then(|| self.machine.read_at(self.elapsed_at(now), op))?
+    }
+
+    /// Whether this replica answers reads under a lease at this time, as the primary or as a backup.
+    #[must_use]
+    pub fn holds_lease(&self, now: Time) -> bool {
+        self.holds_primary_lease(now) || self.backup_lease(now, OpNumber(0)).is_some()
+    }
+
+    fn holds_primary_lease(&self, now: Time) -> bool {
+        let leads = self.is_in_office() && !self.primary.turns_away();
+        leads && self.leases_reads() && self.lease_holds_at(now)
+    }
+
+    pub(in crate::replica) fn lease_holds(&self) -> bool {
+        self.lease_holds_at(self.now)
+    }
+
+    fn lease_holds_at(&self, now: Time) -> bool {
+        // Ops that earlier views may have decided have to be executed here first.
+        self.commit >= self.primary.inherited
+            && (self.support() == 0 || now < self.primary.lease_until)
+    }
+
+    /// Ends the lease. No later one relies on acknowledgements of ops that are in the log already.
+    pub(in crate::replica) fn forget_lease(&mut self) {
+        self.primary.lease_until = Time(0);
+        self.primary.unleased = self.log.op();
+        self.primary.renewals.after = self.primary.sign;
+        for flight in &mut self.primary.flights {
+            flight.first_sent = None;
+        }
+    }
+
+    /// f backups acknowledged, in this view, an op that was first sent at this time.
+    pub(in crate::replica) fn extend_lease(&mut self, first_sent: Option<Time>) {
+        let Some(first_sent) = first_sent else {
+            return;
+        };
+        let lease = self.config.timing.lease;
+        let begun = if kept(Rule::LeaseFromSending) {
+            first_sent
+        } else {
+            self.now
+        };
+        let until = begun.plus(lease - lease / DRIFT);
+        self.primary.lease_until = self.primary.lease_until.max(until);
+    }
+
+    /// This replica acknowledges everything up to `op`. A lease may rely on that, so it binds the
+    /// replica, unless the primary has resigned and ordered nothing since.
+    ///
+    /// An acknowledgement that says nothing new in this view doesn't bind. A lease begins when an
+    /// op was first sent, so it ends before the time for which the first acknowledgement binds.
+    /// Otherwise a recorded packet, which is answered as often as it comes, would bind a backup for
+    /// ever.
+    pub(in crate::replica) fn bind(&mut self, op: OpNumber) {
+        let resigned = self.view_change.resigned;
+        if resigned.is_some_and(|op| self.log.op() <= op) {
+            return;
+        }
+        if self.acknowledged.is_none_or(|before| op > before) || !kept(Rule::SignsCountOnce) {
+            self.acknowledged = Some(op);
+            self.bound_until = self.now.plus(self.config.timing.lease);
+        }
+    }
+
+    /// Whether a lease may rely on this replica to join no newer view.
+    pub(in crate::replica) fn is_bound(&self) -> bool {
+        self.now < self.bound_until && kept(Rule::LeaseWaitedFor)
+    }
+
+    /// No lease relies on this replica any more.
+    pub(in crate::replica) fn release(&mut self) {
+        self.bound_until = Time(0);
+    }
+
+    /// The message that called for a newer view comes again. A primary lets its grants end meanwhile.
+    pub(in crate::replica) fn ignore_while_bound(&mut self) {
+        let timing = &self.config.timing;
+        if self.holders() != 0 {
+            let pause = timing.lease.saturating_add(timing.view_change);
+            self.primary.grants.pause(self.now.plus(pause));
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! An idle primary renews its lease without the log (docs/internals/reads.md, "The primary's lease").
+
+use crate::ids::{LifeSign, ReplicaId, Time};
+use crate::message::{Renew, RenewOk};
+use crate::replica::Replica;
+use crate::replica::reads::lease::DRIFT;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// A primary's renewals.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(in crate::replica) struct Renewals {
+    sent: Time,
+    /// Replies up to this heartbeat number don't count: the primary has resigned since.
+    pub(in crate::replica) after: LifeSign,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// When the lease relies on nothing newer than `Timing::renewal`.
+    pub(in crate::replica) fn renewal_deadline(&self) -> Option<Time> {
+        let timing = &self.config.timing;
+        let is_wanted = timing.renewal > 0 && self.leases_reads() && self.support() > 0;
+        let length = timing.lease - timing.lease / DRIFT;
+        let begun = Time(self.primary.lease_until.0.saturating_sub(length));
+        is_wanted.then(|| begun.max(self.primary.renewals.sent).plus(timing.renewal))
+    }
+
+    pub(in crate::replica) fn renew_if_due(&mut self) {
+        if self.renewal_deadline().is_none_or(|at| self.now < at) {
+            return;
+        }
+        self.primary.renewals.sent = self.now;
+        let knows = |voter: &ReplicaId| self.peers[voter.index()].knows_leases == Some(true);
+        let voters = self.others().filter(|other| self.members.is_voter(*other));
+        let voters: alloc::vec::Vec<_> = voters.filter(knows).collect();
+        if voters.len() >= self.support() && !self.silent() {
+            let (view, sign) = (self.view, self.next_sign());
+            for to in voters {
+                self.out.send(to, Renew { view, sign });
+            }
+        }
+    }
+
+    /// Each number binds once, or a recorded packet would bind this backup for ever. It is no heartbeat: a backup that
+    /// gets these and no broadcasts has to complain (rule 25).
+    pub(in crate::replica) fn on_renew(&mut self, from: ReplicaId, Renew { view, sign }: Renew) {
+        let is_new = sign > self.echo(view).max(self.peers[from.index()].renewed);
+        let is_primarys = self.follows_view(view) && self.leads(from, view);
+        if !(is_new && is_primarys) || self.view_change.resigned.is_some() {
+            return;
+        }
+        self.peers[from.index()].renewed = sign;
+        if kept(Rule::RenewalBinds) {
+            self.bound_until = self.now.plus(self.config.timing.lease);
+        }
+        self.out.send(from, RenewOk { view, sign });
+    }
+
+    /// It is no heartbeat reply: a primary that gets these and no acknowledgements has to step down.
+    pub(in crate::replica) fn on_renew_ok(
+        &mut self,
+        from: ReplicaId,
+        RenewOk { view, sign }: RenewOk,
+    ) {
+        if !self.leads_view(view) || sign > self.primary.sign {
+            return;
+        }
+        let peer = &mut self.peers[from.index()];
+        peer.renewed = peer.renewed.max(sign);
+        let voters = self.others().filter(|other| self.members.is_voter(*other));
+        let bound = voters.filter(|voter| self.peers[voter.index()].renewed >= sign);
+        if bound.count() >= self.support().max(1) && sign > self.primary.renewals.after {
+            self.extend_lease(Some(self.primary.numbers_since.plus(sign.0)));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Work of the state machine that outlasts a step: ops that the primary resolves before it orders
+//! them (protocol.md, rule 37), and committed ops that take long (rule 38). The replica goes on with
+//! the protocol meanwhile, and polls the state machine.
+
+use alloc::vec::Vec;
+
+use crate::ids::{ClientId, OpNumber, Time};
+use crate::message::Entry;
+use crate::replica::Replica;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+/// How often a busy state machine is polled, in nanoseconds.
+const POLL: u64 = 1_000_000;
+
+/// Whether the state machine gets this entry as a session's op.
+pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
+    ![ClientId::NOBODY, ClientId::GROUP, ClientId::MIGRATED].contains(&entry.client)
+        && !entry.is_read()
+}
+
+/// Whether the primary has to resolve this entry.
+pub(in crate::replica) fn needs_resolving(machine: &impl StateMachine, entry: &Entry) -> bool {
+    is_request(entry) && machine.needs_resolving(&entry.op)
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// The entries that replace the first queued request, once the state machine has them. It sees
+    /// the state after the log's last op, and nothing is ordered in between. So the entries follow that
+    /// op in every log that has them, and a request whose entries are lost is resolved again.
+    pub(in crate::replica) fn resolve_next(&mut self) -> Option<Vec<Entry>> {
+        let is_ahead = self.commit < self.log.op() && kept(Rule::ResolvedAtTail);
+        if is_ahead && self.primary.awaits_commits {
+            return None;
+        }
+        let time = match self.primary.resolving {
+            Some(time) => time,
+            None => self.time_of_next(),
+        };
+        let op = self.log.op().next();
+        let entry = Entry {
+            time,
+            ..self.primary.first_queued()?.clone()
+        };
+        let mut ops = if is_ahead {
+            self.primary.awaits_commits = true;
+            self.resolve_ahead(&entry)?
+        } else {
+            self.primary.resolving = Some(time);
+            let context = { self.clock }.execute(op, &entry);
+            let context = context.at_level(self.level_of(op));
+            self.machine.resolve(&context, &entry.op)?
+        };
+        (self.primary.resolving, self.primary.awaits_commits) = (None, false);
+        self.primary.dequeue();
+        if self.config.is_adaptive() && self.machine.needs_disk(&entry.op) {
+            // The resolved ops needn't show that. The last of them takes effect.
+            self.primary
+                .policy
+                .on_barrier(OpNumber(self.log.op().0 + ops.len().max(1) as u64));
+        }
+        let time = match kept(Rule::ResolvedAtItsTime) {
+            true => time,
+            false => self.time_of_next(),
+        };
+        let last = Entry {
+            op: ops.pop().unwrap_or_default().into(),
+            time,
+            ..entry
+        };
+        let fragments = ops.into_iter().map(|op| Entry {
+            client: ClientId::GROUP,
+            request: Entry::FRAGMENT,
+            time,
+            op: op.into(),
+        });
+        Some(fragments.chain([last]).collect())
+    }
+
+    /// Whether the state machine needs more time for this committed op.
+    pub(in crate::replica) fn must_pause_at(&mut self, op: OpNumber) -> bool {
+        let entry = self.log.entry(op).expect("the log has what isn't executed");
+        if self.status != Status::Normal || !is_request(entry) {
+            return false;
+        }
+        let context = { self.clock }.execute(op, entry);
+        let context = context.at_level(self.level_of(op));
+        !self.machine.is_ready(&context, &entry.op)
+    }
+
+    /// Goes on executing after a pause.
+    pub(in crate::replica) fn end_pause(&mut self) {
+        if !core::mem::take(&mut self.paused) || self.status != Status::Normal {
+            return;
+        }
+        if !self.is_primary() {
+            return self.execute_what_is_ready();
+        }
+        // They are decided, so they are neither sent again nor a reason to resign.
+        for flight in &mut self.primary.flights {
+            if flight.last <= self.learned_commit {
+                (flight.begun, flight.sent) = (self.now, self.now);
+            }
+        }
+        self.advance_commit();
+    }
+
+    /// When a busy state machine is polled again.
+    pub(in crate::replica) fn poll_deadline(&self) -> Option<Time> {
+        let is_busy = self.paused || self.primary.resolving.is_some();
+        is_busy.then(|| self.op_time.told_at.plus(POLL))
+    }
+
+    /// A backup waits for the present state. Tells the commit number unless the backups know enough.
+    pub(in crate::replica) fn announce_commit(&mut self) {
+        if self.primary.announced < self.primary.changed {
+            self.primary.heartbeat_at = self.primary.heartbeat_at.min(self.now);
+        }
+    }
+}

@@ -1,0 +1,385 @@
+//! Checkpoints (protocol.md, rule 14): state machine, client table and log digest at an op. All
+//! replicas have the same entries, so they take checkpoints at the same ops, also a replica that
+//! caught up by a checkpoint.
+//!
+//! Taking one takes no time that grows with the state: the state machine gives a snapshot, the
+//! client table shares its sessions, and both have their digests already. The bytes are read later,
+//! piece by piece, for the disk and for replicas that fetch them.
+//!
+//! A replica keeps a checkpoint only while a peer fetches it, and takes one at its commit number
+//! when a peer needs one. Each snapshot that is kept makes ops slower, since they have to copy what
+//! it shares with the state.
+//!
+//! Below the last op of a checkpoint, the log keeps at most as much as comes between two, so that a
+//! replica that is a little behind still gets the log. It keeps more for a peer that makes progress
+//! in fetching it (`Limits::pinned_ops`). On top come ops that may be uncommitted, and those that
+//! the kernel's ring had acknowledged at the soft limit.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+
+use serde::{Deserialize, Serialize};
+
+use crate::effect::Write;
+use crate::ids::{Digest, OpNumber, UnixTime};
+use crate::pieces::{Joined, Pieces};
+use crate::replica::Replica;
+use crate::replica::durability::stored::StoredCheckpoint;
+use crate::replica::log::Log;
+use crate::replica::normal::log_clock::{LogClock, LogTimes, Settings};
+use crate::replica::sessions::client_table::{ClientTable, Sessions};
+use crate::rules::{Rule, kept};
+use crate::state_machine::{RestoreError, StateMachine};
+
+/// The content of a checkpoint, with a snapshot `P` of the state machine.
+pub(in crate::replica) type Content<P> = Joined<Vec<u8>, Joined<Sessions, P>>;
+
+/// The content to which the received pieces of a checkpoint are added.
+pub(in crate::replica) fn empty_content<S: StateMachine>(machine: &S) -> Content<S::Snapshot> {
+    Joined::empty_with(Joined::empty_with(machine.empty_snapshot()))
+}
+
+/// A checkpoint. Clones share its content.
+#[derive(Clone, Debug)]
+pub(in crate::replica) struct Checkpoint<P> {
+    pub(in crate::replica) op: OpNumber,
+    pub(in crate::replica) log_digest: Digest,
+    /// That of the content.
+    pub(in crate::replica) digest: Digest,
+    pub(in crate::replica) content: Arc<Content<P>>,
+}
+
+/// The digests stand for the content.
+impl<P> Hash for Checkpoint<P> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.op, self.log_digest, self.digest).hash(state);
+    }
+}
+
+/// The version of a checkpoint's bytes, client table included. Each change of either raises it by
+/// one, and with it the version of the format on disk (`crates/journal/src/format.rs`), where the
+/// bytes are kept.
+const VERSION: u16 = 1;
+/// The same bytes with the clock's [`Settings`] after the [`Front`]. Only a group that has such
+/// settings writes it, and earlier releases can't take part in that group.
+const VERSION_WITH_CLOCK: u16 = 2;
+
+/// The same, followed by the record of lost writes (rule 53). A group that has lost none doesn't use it.
+const VERSION_WITH_LOSSES: u16 = 3;
+/// The version is in front of everything else, in every version.
+const VERSION_BYTES: usize = size_of::<u16>();
+
+/// The first part of the content.
+#[derive(Serialize, Deserialize)]
+struct Front {
+    #[serde(with = "postcard::fixint::le")]
+    version: u16,
+    op: OpNumber,
+    log_digest: Digest,
+    /// The highest time of an op up to there.
+    time: UnixTime,
+}
+
+impl<P: Pieces> Checkpoint<P> {
+    fn new(
+        op: OpNumber,
+        log_digest: Digest,
+        clock: LogClock,
+        sessions: Sessions,
+        state: P,
+    ) -> Checkpoint<P> {
+        let front = |version| Front {
+            version,
+            op,
+            log_digest,
+            time: clock.time(),
+        };
+        let front = match (clock.settings(), clock.losses) {
+            (None, _) => postcard::to_allocvec(&front(VERSION)),
+            (Some(settings), None) => postcard::to_allocvec(&(front(VERSION_WITH_CLOCK), settings)),
+            (Some(settings), Some(losses)) => {
+                postcard::to_allocvec(&(front(VERSION_WITH_LOSSES), settings, losses))
+            }
+        };
+        let front = front.expect("memory takes some numbers");
+        let content = Joined::new(front, Joined::new(sessions, state));
+        Checkpoint {
+            op,
+            log_digest,
+            digest: content.digest(),
+            content: Arc::new(content),
+        }
+    }
+
+    /// A checkpoint of disk format 1. Its sessions are dropped: their clients speak wire protocol 1.
+    pub(in crate::replica) fn migrated(stored: &StoredCheckpoint, state: P) -> Checkpoint<P> {
+        let sessions = Sessions::default();
+        Checkpoint::new(
+            stored.op,
+            stored.log_digest,
+            LogClock::default(),
+            sessions,
+            state,
+        )
+    }
+
+    /// How many bytes its content has.
+    pub(in crate::replica) fn length(&self) -> u64 {
+        self.content.length()
+    }
+
+    /// The same for the disk.
+    pub(in crate::replica) fn stored(&self) -> StoredCheckpoint {
+        StoredCheckpoint {
+            op: self.op,
+            log_digest: self.log_digest,
+            digest: self.digest,
+            content: self.content.clone(),
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Whether a checkpoint follows the op that was just executed. Every replica decides the same.
+    pub(in crate::replica) fn checkpoint_is_due(&self) -> bool {
+        let limits = &self.config.limits;
+        self.commit.0.is_multiple_of(limits.checkpoint_ops)
+            || self.unsaved_bytes >= limits.checkpoint_bytes
+            || self.checkpointed < self.settings_since()
+    }
+
+    /// Takes a checkpoint at the commit number for the disk, and trims the log.
+    pub(in crate::replica) fn take_checkpoint(&mut self) {
+        let write = match self.checkpointed < self.settings_since() {
+            true => Write::Required,
+            false => Write::Checkpoint,
+        };
+        self.keep_checkpoint();
+        (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
+        // A checkpoint doesn't show that its op ended an epoch. A replica that started from it would
+        // continue that epoch.
+        if self.successor.is_none() {
+            self.write_checkpoint(write);
+        }
+        self.trim_log();
+        self.release_pinned();
+    }
+
+    /// Takes a checkpoint at the commit number, and keeps it as the latest.
+    pub(in crate::replica) fn keep_checkpoint(&mut self) {
+        let latest = self.checkpoint_of_now();
+        self.aging.state_bytes = latest.length();
+        let before = self.checkpoint.replace(latest);
+        self.pin(before);
+    }
+
+    /// A checkpoint at the commit number.
+    pub(in crate::replica) fn checkpoint_of_now(&self) -> Checkpoint<S::Snapshot> {
+        let log_digest = self
+            .log
+            .digest_at(self.commit)
+            .expect("the commit number is in the log");
+        Checkpoint::new(
+            self.commit,
+            log_digest,
+            self.clock,
+            self.table.snapshot(),
+            self.machine.snapshot(),
+        )
+    }
+
+    /// Drops entries that neither a newer view nor a peer that is fetching them needs. A peer that
+    /// would need too many is given up.
+    pub(in crate::replica) fn trim_log(&mut self) {
+        let limits = &self.config.limits;
+        let (kept, pinned) = self.retained_bytes();
+        let (kept, pinned) = ((limits.kept_ops(), kept), (limits.pinned_ops(), pinned));
+        let commit = self.commit;
+        let needed = self.may_be_resent_after();
+        let uncommitted = self.log.bytes_after(commit);
+        let fits = |log: &Log, (ops, bytes): (u64, usize)| {
+            commit.0 - log.base().0 <= ops && log.bytes() - uncommitted <= bytes
+        };
+        loop {
+            let behind = self.furthest_behind();
+            let end = behind.map_or(needed, |(_, op)| op.min(needed));
+            let repair = self.repairs.needs_log_after();
+            let end = repair.map_or(end, |op| op.min(end));
+            let is_wanted = |replica: &Self| {
+                let base = replica.log.base();
+                let is_archived = replica.archived_to().is_none_or(|op| op > base);
+                (replica.resumes_after() == Some(base) || !is_archived)
+                    && fits(&replica.log, pinned)
+            };
+            while self.log.base() < end && !fits(&self.log, kept) && !is_wanted(self) {
+                self.drop_first_entry();
+            }
+            match behind {
+                Some((peer, _)) if !fits(&self.log, pinned) => self.give_up_on(peer),
+                None if repair.is_some() && !fits(&self.log, pinned) => self.repairs.abandon(),
+                _ => return,
+            }
+        }
+    }
+
+    /// Replaces state, table and log by a checkpoint of a later op. On an error nothing has
+    /// changed.
+    pub(in crate::replica) fn restore_checkpoint(
+        &mut self,
+        checkpoint: Checkpoint<S::Snapshot>,
+    ) -> Result<(), RestoreError> {
+        assert!(
+            checkpoint.op > self.commit,
+            "a checkpoint must not undo what was executed"
+        );
+        if self.is_outvoted() {
+            // Quorums may be waiting for this replica, so it doesn't wait for the file.
+            self.save_outvoted();
+        }
+        self.restore_state(&checkpoint)?;
+        self.write_deferred();
+        self.outvoted_file.outdate();
+        self.op_time.saw(self.clock.time(), self.now);
+        self.comparison.forget_samples();
+        self.repairs.abandon();
+        self.log = Log::starting_after(checkpoint.op, checkpoint.log_digest);
+        self.disk.restarted_after(checkpoint.op);
+        self.commit = checkpoint.op;
+        self.learned_commit = self.learned_commit.max(checkpoint.op);
+        self.aging.state_bytes = checkpoint.length();
+        self.checkpoint = Some(checkpoint);
+        (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
+        // The log after the pinned checkpoint is gone.
+        self.pinned = None;
+        Ok(())
+    }
+
+    /// Replaces state, table and clocks by a checkpoint's. On an error nothing has changed.
+    pub(in crate::replica) fn restore_state(
+        &mut self,
+        checkpoint: &Checkpoint<S::Snapshot>,
+    ) -> Result<(), RestoreError> {
+        let (front, content) = checkpoint.content.both();
+        let (sessions, state) = content.both();
+        let (front, clock) = read_front(front)?;
+        if (front.op, front.log_digest) != (checkpoint.op, checkpoint.log_digest) {
+            return Err(RestoreError("the checkpoint is of another op".into()));
+        }
+        let table = ClientTable::try_from(sessions)?;
+        self.machine.restore(state.clone())?;
+        if kept(Rule::TableInCheckpoint) {
+            self.table = table;
+        }
+        self.clock = clock;
+        Ok(())
+    }
+}
+
+/// Reads the first part of a checkpoint's content.
+fn read_front(bytes: &[u8]) -> Result<(Front, LogClock), RestoreError> {
+    same_version(bytes)?;
+    let foreign = |_| RestoreError("not a checkpoint".into());
+    let (front, rest) = postcard::take_from_bytes::<Front>(bytes).map_err(foreign)?;
+    let settings =
+        (front.version >= VERSION_WITH_CLOCK).then(|| postcard::take_from_bytes::<Settings>(rest));
+    let (settings, rest) = settings.transpose().map_err(foreign)?.unzip();
+    let mut clock = LogClock::new(front.time, settings);
+    let losses = rest
+        .filter(|_| front.version == VERSION_WITH_LOSSES)
+        .map(postcard::from_bytes);
+    clock.losses = losses.transpose().map_err(foreign)?;
+    Ok((front, clock))
+}
+
+impl StoredCheckpoint {
+    /// The wall times of its op, and of the entries after it.
+    ///
+    /// # Errors
+    /// Its content can't be read, or is of another version.
+    pub fn times(&self) -> Result<LogTimes, RestoreError> {
+        /// No front is longer.
+        const FRONT_BYTES: usize = 160;
+        let front = self.content.read(size_of::<u64>() as u64, FRONT_BYTES)?;
+        Ok(LogTimes(read_front(&front)?.1))
+    }
+}
+
+/// Refuses a checkpoint of another version before anything else of it is read.
+fn same_version(bytes: &[u8]) -> Result<(), RestoreError> {
+    let front = bytes.first_chunk::<VERSION_BYTES>();
+    match front.map(|front| u16::from_le_bytes(*front)) {
+        None | Some(VERSION..=VERSION_WITH_LOSSES) => Ok(()),
+        Some(version) => Err(RestoreError(alloc::format!(
+            "the checkpoint is of version {version}, and this release reads version {VERSION} to version {VERSION_WITH_LOSSES} only"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{ClientId, QuotaClass, RequestNumber, Token};
+    use crate::message::Entry;
+    use crate::replica::sessions::client_table::Bounds;
+
+    /// The bytes as they have been since [`VERSION`] has its present value: a table with a session
+    /// of two replies, and a state. When this test fails, raise the version by one (unless none was
+    /// released with it).
+    #[test]
+    fn the_bytes_are_what_this_version_has_always_written() {
+        let mut table = ClientTable::default();
+        let bounds = Bounds {
+            sessions: 4,
+            replies: 4,
+            reply_bytes: 1000,
+        };
+        table.begin(ClientId(0x1122), Token(0x33), QuotaClass(0x44));
+        for number in 1..=2 {
+            let entry = Entry {
+                client: ClientId(0x1122),
+                request: RequestNumber(number),
+                time: UnixTime::default(),
+                op: Vec::new().into(),
+            };
+            table.execute(
+                OpNumber(number),
+                &entry,
+                bounds,
+                true,
+                |_| alloc::vec![0xaa; 3],
+            );
+        }
+        let log_digest = Digest(0x0123_4567);
+        let state = b"state".to_vec();
+        let checkpoint = Checkpoint::new(
+            OpNumber(300),
+            log_digest,
+            LogClock::new(UnixTime(0x55), None),
+            table.snapshot(),
+            state,
+        );
+        let bytes = checkpoint.content.piece(0, usize::MAX);
+        assert_eq!(bytes.len() as u64, checkpoint.length());
+        let hex: alloc::string::String = bytes
+            .iter()
+            .map(|byte| alloc::format!("{byte:02x}"))
+            .collect();
+        assert_eq!(hex, GOLDEN);
+        assert_eq!(checkpoint.digest, Digest(0x464f_7210_32a5_0192));
+    }
+
+    const GOLDEN: &str = "09000000000000000100ac02e78a8d0955420000000000000030000000221100000000000033000000000000\
+        00440000000000000002000000000000000200000000000000020000000000000003000000aaaaaa03000000\
+        aaaaaa7374617465";
+
+    #[test]
+    fn another_version_is_named() {
+        let error = same_version(&[7, 0, 1, 2]).unwrap_err();
+        assert!(
+            error.0.contains("version 7") && error.0.contains("version 1"),
+            "{error}"
+        );
+        assert!(same_version(&VERSION.to_le_bytes()).is_ok());
+    }
+}

@@ -1,0 +1,171 @@
+//! The primary's record of each backup, which decides who gets new Prepares (protocol.md, rule 44).
+//!
+//! A backup that lacks committed ops can't use later ones, and they would fill the link that it needs to catch up.
+//! So it is paused: it gets heartbeats, and fetches the log at its own pace. A quorum has done without it, and it
+//! is resumed as soon as it has every committed op. So no commit waits for a pause.
+
+use crate::ids::{OpNumber, ReplicaId, Time};
+use crate::replica::Replica;
+use crate::replica::log::wire_bytes;
+use crate::replica::replica_set::ReplicaSet;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+
+/// For so many nanoseconds after a request for a checkpoint, silence means that the rest comes from another replica.
+const FETCHES_ELSEWHERE: u64 = 600_000_000_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Flow {
+    /// It gets every Prepare.
+    #[default]
+    Replicating,
+    /// Until this time it counts as up, even if it is silent.
+    Paused { is_up_until: Time },
+}
+
+/// One backup, as its primary sees it.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(in crate::replica) struct Follower {
+    flow: Flow,
+    /// Whether it has had every committed op since it was last away.
+    was_in_step: bool,
+}
+
+impl Follower {
+    fn pause(&mut self, until: Time) {
+        let known = match self.flow {
+            Flow::Replicating => Time(0),
+            Flow::Paused { is_up_until } => is_up_until,
+        };
+        if kept(Rule::LaggingBackupPaused) {
+            let is_up_until = known.max(until);
+            self.flow = Flow::Paused { is_up_until };
+        }
+    }
+
+    /// It has asked for a checkpoint.
+    pub(in crate::replica) fn fetches_checkpoint(&mut self, now: Time) {
+        self.pause(now.plus(FETCHES_ELSEWHERE));
+    }
+
+    /// It has been sent a part of the log. `is_all`: the next Prepare follows that part.
+    pub(in crate::replica) fn fetches_log(&mut self, is_all: bool) {
+        self.flow = Flow::Replicating;
+        if !is_all {
+            self.pause(Time(0));
+        }
+    }
+
+    /// It has acknowledged every committed op.
+    pub(in crate::replica) fn is_in_step(&mut self) {
+        (self.flow, self.was_in_step) = (Flow::Replicating, true);
+    }
+
+    /// It has been silent for long, or has lost its state.
+    pub(in crate::replica) fn is_away(&mut self) {
+        self.was_in_step = false;
+    }
+
+    /// Whether it has fallen behind while it was up. It would do so again, so writes don't wait for it.
+    pub(in crate::replica) fn is_too_slow(&self) -> bool {
+        self.was_in_step && kept(Rule::SlowBackupSlowsNoWrites)
+    }
+
+    /// One that is down gets short Prepares, since the kernel can only send them to all.
+    fn gets(&self, now: Time, is_long: bool, is_silent: bool) -> bool {
+        match self.flow {
+            Flow::Replicating => true,
+            Flow::Paused { is_up_until } => !is_long && is_silent && is_up_until <= now,
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Pauses the backups that lag, and returns those that don't get the next Prepare.
+    pub(in crate::replica) fn left_out(&mut self, is_long: bool) -> ReplicaSet {
+        let timing = &self.config.timing;
+        let (late, away) = (timing.view_change.saturating_mul(2), timing.starved);
+        let mut left_out = ReplicaSet::default();
+        for other in self.others() {
+            let (acked, heard) = (
+                self.peers[other.index()].holds(),
+                self.peers[other.index()].heard,
+            );
+            let lags = acked < self.commit
+                && self.replicates_to(other)
+                && (!self.follows(other, late) || is_long && self.exceeds_window(acked));
+            let follower = &mut self.peers[other.index()].follower;
+            if lags {
+                follower.pause(Time(0));
+            }
+            if heard.plus(away) <= self.now {
+                follower.is_away();
+            }
+            if !follower.gets(self.now, is_long, heard.plus(late) <= self.now) {
+                left_out.insert(other);
+            }
+        }
+        left_out
+    }
+
+    /// Whether a backup that has acknowledged this op lacks more committed bytes of this view than may be on their way.
+    fn exceeds_window(&self, acked: OpNumber) -> bool {
+        let has = acked.max(self.primary.inherited);
+        let lacking = (has.0..self.commit.0).zip(self.log.entries_after(has));
+        let bytes: usize = lacking.map(|(_, entry)| wire_bytes(entry)).sum();
+        has < self.log.base() || bytes > self.config.limits.queue_bytes
+    }
+
+    /// Whether this primary sends every Prepare to that backup.
+    #[must_use]
+    pub fn replicates_to(&self, backup: ReplicaId) -> bool {
+        let peer = self.peers.get(backup.index());
+        peer.is_some_and(|it| it.follower.flow == Flow::Replicating)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Time = Time(1 << 40);
+
+    /// Which Prepares it gets: short and long ones while it responds, and both while it is silent.
+    fn gets(follower: Follower, now: Time) -> [bool; 4] {
+        [(false, false), (true, false), (false, true), (true, true)]
+            .map(|(is_long, is_silent)| follower.gets(now, is_long, is_silent))
+    }
+
+    #[test]
+    fn a_backup_gets_no_prepares_until_the_fetched_log_reaches_them() {
+        let mut follower = Follower::default();
+        assert_eq!(gets(follower, NOW), [true; 4]);
+        follower.fetches_log(false);
+        assert_eq!(gets(follower, NOW), [false, false, true, false]);
+        follower.fetches_log(true);
+        assert_eq!(gets(follower, NOW), [true; 4]);
+    }
+
+    #[test]
+    fn a_backup_that_fetches_a_checkpoint_may_be_silent_for_long() {
+        let mut follower = Follower::default();
+        follower.fetches_checkpoint(NOW);
+        follower.pause(Time(0));
+        assert_eq!(gets(follower, NOW), [false; 4]);
+        let later = NOW.plus(FETCHES_ELSEWHERE);
+        assert_eq!(gets(follower, later), [false, false, true, false]);
+        follower.is_in_step();
+        assert_eq!(gets(follower, NOW), [true; 4]);
+    }
+
+    #[test]
+    fn only_a_backup_that_falls_behind_while_it_is_up_is_too_slow() {
+        let mut follower = Follower::default();
+        assert!(!follower.is_too_slow());
+        follower.is_in_step();
+        follower.fetches_checkpoint(NOW);
+        assert!(follower.is_too_slow());
+        follower.is_away();
+        assert!(!follower.is_too_slow());
+    }
+}

@@ -1,0 +1,156 @@
+//! Tools that read the committed log, for an archive (docs/operating/archive.md). Any replica gives it.
+//!
+//! A reader tells every replica how far its copy is durable. They keep the log from there as they do for
+//! a peer: within `Limits::pinned_ops` and its bytes. No op waits for a reader.
+
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::epoch::GroupReply;
+use crate::ids::{Nonce, OpNumber, ReplicaId, Time};
+use crate::message::{Entry, LogEnd, at_once};
+use crate::replica::Replica;
+use crate::replica::log::chain;
+use crate::state_machine::StateMachine;
+
+/// For how long the log is kept for a silent reader, in nanoseconds.
+const TIMEOUT: u64 = 60_000_000_000;
+
+/// A primary vouches for the end of the log for so many nanoseconds after a heartbeat. An archive allows for a second.
+const LATELY: u64 = 800_000_000;
+
+/// The log is kept for so many readers.
+const MOST_READERS: usize = 8;
+
+/// The most bytes of a chunk with several entries. Its encoding then fits a reply.
+const CHUNK_BYTES: usize = 512 << 10;
+
+/// Each reader's durable op, and the time at which it is forgotten.
+#[derive(Clone, Debug, Default, Hash)]
+pub(in crate::replica) struct LogReaders(BTreeMap<u64, (OpNumber, Time)>);
+
+/// Consecutive committed entries. Archives store its encoding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogChunk {
+    /// The log before them.
+    pub after: LogEnd,
+    /// The log with them.
+    pub end: LogEnd,
+    /// The levels at which they execute, as in [`Epoch::levels`](crate::Epoch::levels).
+    pub levels: Vec<(OpNumber, u32)>,
+    #[serde(with = "at_once")]
+    entries: Arc<[u8]>,
+}
+
+impl LogChunk {
+    /// Its bytes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(self).expect("memory takes a chunk")
+    }
+
+    /// Reads one; `None` if the bytes are none.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<LogChunk> {
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// Each entry, and the log's end with it; `None` if they don't lead from `after` to `end`.
+    #[must_use]
+    pub fn entries(&self) -> Option<Vec<(LogEnd, Entry)>> {
+        let entries: Vec<Entry> = postcard::from_bytes(&self.entries).ok()?;
+        let mut end = self.after;
+        let chained = entries.into_iter().map(|entry| {
+            end.op = end.op.next();
+            end.digest = chain(end.digest, end.op, &entry);
+            (end, entry)
+        });
+        Some(chained.collect()).filter(|_| end == self.end)
+    }
+}
+
+/// A replica's reply to a reader of the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReply {
+    /// The number of its epoch.
+    pub epoch: u32,
+    /// It has the log after this op.
+    pub base: OpNumber,
+    /// Its committed log.
+    pub commit: LogEnd,
+    /// At a primary with a quorum: its last op. No later one has been acknowledged.
+    pub primary_op: Option<OpNumber>,
+    /// The entries that were requested, if it has any.
+    pub chunk: Option<LogChunk>,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Keeps the log after `durable` for a reader, and gives it the entries after `after`.
+    pub(in crate::replica) fn read_log(
+        &mut self,
+        reader: Nonce,
+        durable: OpNumber,
+        after: Option<OpNumber>,
+    ) -> GroupReply {
+        if !self.has_state() {
+            return GroupReply::NotYet("this replica has no state yet".into());
+        }
+        let (now, readers) = (self.now, &mut self.log_readers.0);
+        readers.retain(|name, (_, until)| *name != reader.0 && *until > now);
+        if readers.len() < MOST_READERS {
+            readers.insert(reader.0, (durable, now.plus(TIMEOUT)));
+        }
+        let op = self.stable_commit();
+        if let Some(reply) = self.instability_of(op) {
+            return reply;
+        }
+        let digest = self.log.digest_at(op);
+        let digest = digest.expect("the commit number is in the log");
+        let leads = self.is_serving_primary() && self.led_lately();
+        GroupReply::Log(LogReply {
+            epoch: self.epoch.number,
+            base: self.log.base(),
+            commit: LogEnd { op, digest },
+            primary_op: leads.then(|| self.log.op()),
+            chunk: after.and_then(|after| self.committed_after(after)),
+        })
+    }
+
+    /// Whether a quorum has echoed a recent heartbeat, so that no later view had begun when that was sent.
+    fn led_lately(&self) -> bool {
+        let has_echoed = |voter: &ReplicaId| {
+            let echo = self.peers[voter.index()].echo;
+            echo.0 > 0 && self.primary.numbers_since.plus(echo.0).plus(LATELY) > self.now
+        };
+        let others = self.others().filter(|it| self.members.is_voter(*it));
+        others.filter(has_echoed).count() >= self.support()
+    }
+
+    fn committed_after(&self, after: OpNumber) -> Option<LogChunk> {
+        let end_at = |op| self.log.digest_at(op).map(|digest| LogEnd { op, digest });
+        let count = self
+            .stable_commit()
+            .0
+            .checked_sub(after.0)
+            .filter(|it| *it > 0)?;
+        let after = end_at(after)?;
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let entries = self.log.batch(after.op, CHUNK_BYTES, count);
+        Some(LogChunk {
+            after,
+            end: end_at(OpNumber(after.op.0 + entries.len() as u64))?,
+            levels: self.epoch.levels.clone(),
+            entries: crate::epoch::encode_shared(&entries),
+        })
+    }
+
+    /// The lowest op after which a reader still needs the log.
+    pub(in crate::replica) fn archived_to(&self) -> Option<OpNumber> {
+        let readers = self.log_readers.0.values();
+        let present = readers.filter(|(_, until)| *until > self.now);
+        present.map(|(op, _)| *op).min()
+    }
+}

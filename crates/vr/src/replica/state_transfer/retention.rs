@@ -1,0 +1,175 @@
+//! How much executed log a replica keeps in memory and on disk (protocol.md, rule 14).
+
+use crate::effect::Write;
+use crate::ids::{OpNumber, Time};
+use crate::replica::Replica;
+use crate::replica::durability::stored::StoredCheckpoint;
+use crate::replica::log::wire_bytes;
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+/// The parts of a memory limit that are for the log: as a rule, for a peer that fetches the state, and for
+/// ops that wait for the disk.
+const KEPT: u64 = 32;
+const PINNED: u64 = 8;
+const UNDURABLE: u64 = 64;
+
+/// Old entries are kept up to this part of the state's bytes, or of `Limits::checkpoint_bytes` if that is
+/// more. A peer that lacks more is served about as well by a checkpoint.
+const OLD_OF_STATE: u64 = 32;
+const OLD_OF_LIMIT: usize = 64;
+
+/// The bounds of the log on disk, which follow the group's settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogBounds {
+    /// Whether it may get as long as the state. Releases before 0.3.0 would hold all of it in memory.
+    pub is_long: bool,
+    /// The most bytes of log while a checkpoint is written. What they overwrite stays in memory until then.
+    pub during_checkpoint: Option<u64>,
+    /// Whether its new files may have XXH3 as their checksum.
+    pub takes_xxh3: bool,
+}
+
+/// Finds the entries that were executed a while ago.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(in crate::replica) struct Aging {
+    /// At this time the ops up to `old` are old.
+    at: Time,
+    old: OpNumber,
+    /// The bytes of the state at the last checkpoint or digest.
+    pub(in crate::replica) state_bytes: u64,
+}
+
+impl<S: StateMachine> Replica<S> {
+    fn share_of_memory(&self, part: u64) -> Option<usize> {
+        let limit = self.machine.stored_settings()?.memory_limit?;
+        usize::try_from(limit / part).ok()
+    }
+
+    /// The bytes of executed entries that are kept, and those that are kept for a peer that fetches the state.
+    pub(in crate::replica) fn retained_bytes(&self) -> (usize, usize) {
+        let limits = &self.config.limits;
+        let within = |bytes: usize, part| bytes.min(self.share_of_memory(part).unwrap_or(bytes));
+        (
+            within(limits.checkpoint_bytes, KEPT),
+            within(limits.pinned_bytes(), PINNED),
+        )
+    }
+
+    /// The most bytes that may wait for the disk; `None` without a memory limit.
+    pub(in crate::replica) fn undurable_bytes(&self) -> Option<usize> {
+        self.share_of_memory(UNDURABLE)
+    }
+
+    /// The bounds of the log on disk.
+    #[must_use]
+    pub fn log_bounds(&self) -> LogBounds {
+        LogBounds {
+            is_long: self.machine.stored_settings().is_some(),
+            during_checkpoint: self.share_of_memory(PINNED).map(|bytes| bytes as u64),
+            takes_xxh3: self.disk_takes_xxh3(),
+        }
+    }
+
+    /// A checkpoint at the commit number, for a disk that needs the room of its log. `None`: not now.
+    #[must_use]
+    pub fn checkpoint_for_disk(&self) -> Option<StoredCheckpoint> {
+        let is_settled = self.status == Status::Normal && self.successor.is_none();
+        (self.on_disk() && is_settled && self.commit > OpNumber(0))
+            .then(|| self.checkpoint_of_now().stored())
+    }
+
+    /// All that a disk needs whose files have vanished: a checkpoint, unless nothing is committed, and the
+    /// [`Write::Enter`] of the log after it. `None` without a state, and between two epochs.
+    #[must_use]
+    pub fn log_for_disk(&self) -> Option<(Option<StoredCheckpoint>, Write)> {
+        if !self.has_state() || self.successor.is_some() {
+            return None;
+        }
+        let log = Write::Enter {
+            group: self.group,
+            view: self.last_normal,
+            after: self.commit,
+            digest_after: self.log.digest_at(self.commit)?,
+            entries: self.log.after(self.commit),
+            digest: self.log.digest(),
+        };
+        let checkpoint = (self.commit > OpNumber(0)).then(|| self.checkpoint_of_now().stored());
+        Some((checkpoint, log))
+    }
+
+    /// The op after which the primary may have to send a Prepare again. A Prepare of a later view has one op, or no
+    /// more than `Limits::batch_bytes`.
+    pub(in crate::replica) fn may_be_resent_after(&self) -> OpNumber {
+        let limits = &self.config.limits;
+        let (mut after, mut bytes) = (self.commit, 0);
+        while self.commit.0 - after.0 < limits.batch_ops as u64
+            && bytes <= limits.batch_bytes
+            && let Some(entry) = self.log.entry(after)
+        {
+            (after, bytes) = (OpNumber(after.0 - 1), bytes + wire_bytes(entry));
+        }
+        let oldest = self.primary.flights.front();
+        oldest.map_or(after, |it| after.min(OpNumber(it.first.0 - 1)))
+    }
+
+    /// Drops early what the next checkpoint would drop for its bytes, unless a peer may need it. New
+    /// entries then reuse that memory. If it were freed at once, the system would take it back.
+    pub(in crate::replica) fn trim_gradually(&mut self) {
+        let (kept, _) = self.retained_bytes();
+        if self.log.bytes() <= kept {
+            return;
+        }
+        if self.undurable_bytes().is_some() && self.status == Status::Normal {
+            // The next checkpoint may be further away than the memory limit allows.
+            return self.trim_log();
+        }
+        self.trim_unneeded(self.checkpointed, kept);
+    }
+
+    /// Drops entries that have been executed for a while.
+    pub(in crate::replica) fn trim_old(&mut self) {
+        let least = self.config.limits.checkpoint_bytes / OLD_OF_LIMIT;
+        let of_state = usize::try_from(self.aging.state_bytes / OLD_OF_STATE);
+        let kept = of_state.unwrap_or(usize::MAX).max(least);
+        if self.status != Status::Normal || self.log.bytes() <= kept || self.now < self.aging.at {
+            return;
+        }
+        // A primary keeps what a backup lacks, since that one would need the whole state otherwise.
+        let others = self.others().filter(|_| self.is_primary());
+        let acked = others.map(|other| self.peers[other.index()].acked);
+        let followed = acked.filter(|op| *op > OpNumber(0) && *op >= self.log.base());
+        let end = followed.fold(self.aging.old.min(self.durable()), Ord::min);
+        self.trim_unneeded(end, kept);
+        self.aging.at = self.now.plus(self.config.timing.starved);
+        self.aging.old = self.commit;
+    }
+
+    /// Drops entries up to `end` that no peer is fetching, while the executed ones have more bytes than `kept`.
+    fn trim_unneeded(&mut self, end: OpNumber, kept: usize) {
+        let most = kept.saturating_add(self.log.bytes_after(self.commit));
+        let needed = [
+            self.furthest_behind().map(|(_, op)| op),
+            self.repairs.needs_log_after(),
+            self.resumes_after(),
+            self.archived_to(),
+            self.pinned.as_ref().map(|checkpoint| checkpoint.op),
+            Some(self.may_be_resent_after()),
+        ];
+        let end = needed.into_iter().flatten().fold(end, Ord::min);
+        while self.log.base() < end && self.log.bytes() > most {
+            self.drop_first_entry();
+        }
+    }
+
+    /// A checkpoint is of no use to a peer without the log after it, so it goes with its next entry.
+    pub(in crate::replica) fn drop_first_entry(&mut self) {
+        let base = self.log.base().next();
+        if base > self.disk.written {
+            self.write_deferred();
+        }
+        self.log.trim(base);
+        self.checkpoint.take_if(|it| it.op < base);
+        self.pinned.take_if(|it| it.op < base);
+    }
+}

@@ -1,0 +1,375 @@
+//! The giving side of state transfer: it sends the log, or the checkpoint where the log is trimmed
+//! (rules 12, 14).
+//!
+//! State that a peer is fetching is kept for it while it makes progress: the checkpoint, though
+//! later ones were taken meanwhile, and the log from there. Otherwise a large state would never
+//! arrive before the next checkpoint while the group is under load.
+
+use crate::ids::{Nonce, OpNumber, ReplicaId, Time, View};
+use crate::message::{CheckpointChunk, GetCheckpoint, GetState, LogEnd, NewState};
+use crate::pieces::Pieces;
+use crate::replica::Replica;
+use crate::replica::state_transfer::checkpoint::Checkpoint;
+use crate::rules::{Rule, kept};
+use crate::state_machine::StateMachine;
+use crate::status::Status;
+
+/// For how many retries state is kept for a peer that was fetching it and makes no progress.
+pub(in crate::replica) const PATIENCE: u64 = 16;
+
+/// A peer's question for state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) enum Question {
+    /// The log after this op.
+    Log(OpNumber),
+    /// The checkpoint at this op, from this byte on.
+    Checkpoint(OpNumber, u64),
+}
+
+impl Question {
+    /// The op after which the log will be needed, if it isn't already.
+    fn op(self) -> OpNumber {
+        let (Question::Log(op) | Question::Checkpoint(op, _)) = self;
+        op
+    }
+
+    /// How far the peer has come.
+    fn reach(self) -> (OpNumber, u64) {
+        match self {
+            Question::Log(op) => (op, u64::MAX),
+            Question::Checkpoint(op, offset) => (op, offset),
+        }
+    }
+}
+
+/// A peer's latest question for state, and its answer.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(in crate::replica) struct Shown {
+    question: Question,
+    nonce: Nonce,
+    /// How many bytes the answer could have.
+    bytes: usize,
+    /// When it left.
+    at: Time,
+    /// When the peer last asked for more than before.
+    advanced: Time,
+    chunks: Chunks,
+}
+
+/// The chunks of the log that were sent to a peer. It asks for each next one, and gets later ones before it does.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+struct Chunks {
+    /// The last op in them, and whether the log ended there.
+    end: OpNumber,
+    is_all: bool,
+    in_flight: usize,
+    /// How many more than one may be in flight: about as many as have arrived in two election timeouts.
+    ahead: usize,
+}
+
+impl Chunks {
+    /// One has arrived, and the peer has the log up to `after`. `recent` of `period` is left since the one before it.
+    fn arrived(self, after: OpNumber, (recent, period): (u64, u64), most: usize) -> Chunks {
+        let kept = (self.ahead as u64)
+            .saturating_mul(recent)
+            .saturating_add(period / 2)
+            / period.max(1);
+        let ahead = (kept as usize + 1).min(most);
+        match (after < self.end, self.in_flight) {
+            (true, 2..) => Chunks {
+                in_flight: self.in_flight - 1,
+                ahead,
+                ..self
+            },
+            // The last one is lost, or Prepares have overtaken it.
+            (true, _) => Chunks {
+                end: after,
+                ..Chunks::default()
+            },
+            (false, _) => Chunks {
+                end: after,
+                ahead,
+                ..Chunks::default()
+            },
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// How many bytes the answer may have. The answer to a repeated question fits one packet, and
+    /// the next ones are twice as long each time. A longer answer is many packets, and lost ones
+    /// are repaired below the core. But if the answer didn't come in all the time until the
+    /// question was repeated, the link carries little, and shouldn't get more than that.
+    ///
+    /// `None`: the question was answered just now. No peer asks again within half the time after
+    /// which questions are repeated, so this one was duplicated on its way.
+    fn chunk_bytes(&mut self, from: ReplicaId, nonce: Nonce, question: Question) -> Option<usize> {
+        let limits = &self.config.limits;
+        let whole = limits.chunk_bytes.max(1);
+        // The limit is made for Prepares, and these messages have more besides the chunk.
+        let packet = (limits.batch_bytes - limits.batch_bytes / 8).clamp(1, whole);
+        let (now, soon) = (self.now, self.config.timing.retry / 2);
+        let before = self.peers[from.index()].shown;
+        let same = before.filter(|shown| shown.nonce == nonce);
+        if same.is_some_and(|shown| shown.question == question && shown.at.plus(soon) > now) {
+            return None;
+        }
+        // A peer that asks some chunks ahead repeats the first of them.
+        let back = same.is_some_and(|shown| question.reach() <= shown.question.reach());
+        let bytes = match before {
+            None => whole,
+            Some(shown) if back || shown.question == question => packet,
+            Some(shown) => shown.bytes.saturating_mul(2).min(whole),
+        };
+        let advanced = same
+            .filter(|shown| question.reach() <= shown.question.reach())
+            .map_or(now, |shown| shown.advanced);
+        self.peers[from.index()].shown = Some(Shown {
+            question,
+            nonce,
+            bytes,
+            at: now,
+            advanced,
+            chunks: Chunks::default(),
+        });
+        Some(bytes)
+    }
+
+    /// The peers that make progress in fetching state, and their questions.
+    fn fetches(&self) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_, S> {
+        let patience = self.config.timing.retry.saturating_mul(PATIENCE);
+        let now = self.now;
+        self.others().filter_map(move |other| {
+            let shown = self.peers[other.index()].shown?;
+            (shown.advanced.plus(patience) > now).then_some((other, shown.question))
+        })
+    }
+
+    /// The peer that needs the log from the lowest op on, and that op.
+    pub(in crate::replica) fn furthest_behind(&self) -> Option<(ReplicaId, OpNumber)> {
+        let needed = self.fetches().map(|(peer, question)| (peer, question.op()));
+        needed.chain(self.paced_peer()).min_by_key(|(_, op)| *op)
+    }
+
+    /// In disk mode a backup that is away comes back with the ops that it has acknowledged. Returns the
+    /// lowest such op that the log still follows.
+    pub(in crate::replica) fn resumes_after(&self) -> Option<OpNumber> {
+        let acked = self.others().map(|other| self.peers[other.index()].acked);
+        let followed = acked.filter(|op| *op > OpNumber(0) && *op >= self.log.base());
+        followed
+            .min()
+            .filter(|_| self.on_disk() && self.is_in_office())
+    }
+
+    /// Nothing is kept for this peer any more.
+    pub(in crate::replica) fn give_up_on(&mut self, peer: ReplicaId) {
+        self.peers[peer.index()].shown = None;
+        if self.paced_peer().is_some_and(|(paced, _)| paced == peer) {
+            self.primary.pace = None;
+        }
+    }
+
+    fn is_being_fetched(&self, checkpoint: OpNumber) -> bool {
+        self.fetches().any(
+            |(_, question)| matches!(question, Question::Checkpoint(op, _) if op == checkpoint),
+        )
+    }
+
+    /// A later checkpoint was taken than `before`, which stays while a peer fetches it. At most one
+    /// earlier checkpoint stays, so a peer that begins meanwhile gets that one too.
+    pub(in crate::replica) fn pin(&mut self, before: Option<Checkpoint<S::Snapshot>>) {
+        self.release_pinned();
+        if self.pinned.is_none() {
+            self.pinned = before.filter(|before| self.is_being_fetched(before.op));
+        }
+    }
+
+    /// Drops the checkpoints that no peer makes progress in fetching.
+    pub(in crate::replica) fn release_checkpoints(&mut self) {
+        self.release_pinned();
+        if let Some(latest) = &self.checkpoint
+            && !self.is_being_fetched(latest.op)
+        {
+            self.checkpoint = None;
+        }
+    }
+
+    /// Drops the pinned checkpoint when no peer makes progress in fetching it.
+    pub(in crate::replica) fn release_pinned(&mut self) {
+        if let Some(pinned) = &self.pinned
+            && !self.is_being_fetched(pinned.op)
+        {
+            self.pinned = None;
+        }
+    }
+
+    /// Sends its log to a replica in the same view. During a view change it does so only after it
+    /// announced the log, which is frozen from then on, and only to the new primary: that one knows
+    /// whose log the view begins with.
+    pub(in crate::replica) fn on_get_state(&mut self, from: ReplicaId, question: GetState) {
+        let GetState {
+            view, nonce, after, ..
+        } = question;
+        if !self.shows_state_of(view, from) || after > self.log.op() {
+            return self.ignore_get_state();
+        }
+        self.peers[from.index()].joined = true;
+        self.on_complaint(from);
+        let may_replay = after > OpNumber(0) || self.settings_since() == OpNumber(0);
+        if self.log.digest_at(after).is_none() || !may_replay {
+            self.release_pinned();
+            return self.send_checkpoint(from, view, nonce, None);
+        }
+        let before = self.peers[from.index()].shown;
+        let Some(bytes) = self.chunk_bytes(from, nonce, Question::Log(after)) else {
+            return self.ignore_duplicate();
+        };
+        self.pace_log(from, after, true);
+        let went_on = |it: &Shown| {
+            it.nonce == nonce
+                && it.chunks.end <= self.log.op()
+                && matches!(it.question, Question::Log(op) if op < after)
+        };
+        let mut chunks = Chunks {
+            end: after,
+            ..Chunks::default()
+        };
+        if let Some(before) = before.filter(went_on) {
+            let limits = &self.config.limits;
+            // Short ones take datagrams, which may overtake each other.
+            let is_streamed = bytes == limits.chunk_bytes && bytes > limits.batch_bytes;
+            let period = self.config.timing.view_change.saturating_mul(2);
+            let recent = before.at.plus(period).0.saturating_sub(self.now.0);
+            let most = if is_streamed && kept(Rule::LogChunksSentAhead) {
+                limits.chunks_ahead
+            } else {
+                0
+            };
+            chunks = before.chunks.arrived(after, (recent, period), most);
+        }
+        while !chunks.is_all && chunks.in_flight <= chunks.ahead {
+            chunks.end = self.send_log(from, nonce, chunks.end, bytes);
+            (chunks.in_flight, chunks.is_all) = (chunks.in_flight + 1, chunks.end == self.log.op());
+            self.peers[from.index()]
+                .follower
+                .fetches_log(chunks.is_all || after >= self.commit);
+        }
+        if let Some(shown) = &mut self.peers[from.index()].shown {
+            shown.chunks = chunks;
+        }
+    }
+
+    /// Sends the chunk after an op that the log has. Returns its last op.
+    fn send_log(&mut self, to: ReplicaId, nonce: Nonce, op: OpNumber, bytes: usize) -> OpNumber {
+        let digest = self.log.digest_at(op).expect("the log has the op");
+        let entries = self.log.batch(op, bytes, usize::MAX);
+        let last = OpNumber(op.0 + entries.len() as u64);
+        let answer = NewState {
+            view: self.view,
+            nonce,
+            after: LogEnd { op, digest },
+            entries,
+            log: self.log.end(),
+            commit: self.commit,
+        };
+        self.out.send(to, answer);
+        last
+    }
+
+    fn shows_state_of(&self, view: View, to: ReplicaId) -> bool {
+        let announced = self.status == Status::ViewChange && self.view_change.announced;
+        let announced = announced && to == self.members.primary(view);
+        view == self.view && (self.status == Status::Normal || announced)
+    }
+
+    pub(in crate::replica) fn on_get_checkpoint(
+        &mut self,
+        from: ReplicaId,
+        question: GetCheckpoint,
+    ) {
+        let GetCheckpoint {
+            view,
+            nonce,
+            op,
+            offset,
+            ..
+        } = question;
+        if !self.shows_state_of(view, from) {
+            return self.ignore_get_state();
+        }
+        self.send_checkpoint(from, view, nonce, Some((op, offset)));
+    }
+
+    fn send_checkpoint(
+        &mut self,
+        to: ReplicaId,
+        view: View,
+        nonce: Nonce,
+        wanted: Option<(OpNumber, u64)>,
+    ) {
+        if self.successor.is_some() {
+            // It would hide the epoch's end. The peer gets the next epoch first, and asks again.
+            return;
+        }
+        if self.is_outvoted() && self.status == Status::Normal {
+            // The peer turns to another replica. A new primary has no other, so it is served.
+            return self.ignore_get_state();
+        }
+        let Some((checkpoint, offset)) = self.checkpoint_to_show(wanted) else {
+            return self.ignore_get_state();
+        };
+        let question = Question::Checkpoint(checkpoint.op, offset);
+        let Some(bytes) = self.chunk_bytes(to, nonce, question) else {
+            return self.ignore_duplicate();
+        };
+        self.peers[to.index()].follower.fetches_checkpoint(self.now);
+        self.pace_checkpoint(to, checkpoint.op, (offset, checkpoint.length()));
+        let piece = if kept(Rule::PieceOfTheAskedOp) {
+            checkpoint.content.piece(offset, bytes)
+        } else {
+            self.checkpoint_of_now().content.piece(offset, bytes)
+        };
+        if piece.is_empty() {
+            return;
+        }
+        let chunk = CheckpointChunk {
+            view,
+            nonce,
+            op: checkpoint.op,
+            log_digest: checkpoint.log_digest,
+            digest: checkpoint.digest,
+            total: checkpoint.length(),
+            offset,
+            bytes: piece,
+        };
+        self.out.send(to, chunk);
+    }
+
+    /// The checkpoint that was asked for, and the offset in it. If it isn't here, a later one from
+    /// its beginning, which is taken if there is none.
+    fn checkpoint_to_show(
+        &mut self,
+        wanted: Option<(OpNumber, u64)>,
+    ) -> Option<(Checkpoint<S::Snapshot>, u64)> {
+        let least = wanted.map_or(self.settings_since(), |(op, _)| op);
+        let is_kept = |checkpoint: &Checkpoint<S::Snapshot>| checkpoint.op >= least;
+        if !self.checkpoint.iter().chain(&self.pinned).any(is_kept) {
+            self.keep_checkpoint();
+        }
+        let kept = || self.checkpoint.iter().chain(&self.pinned);
+        if let Some((op, offset)) = wanted
+            && let Some(checkpoint) = kept().find(|checkpoint| checkpoint.op == op)
+        {
+            return Some((checkpoint.clone(), offset));
+        }
+        let later = |checkpoint: &&Checkpoint<S::Snapshot>| checkpoint.op >= least;
+        let checkpoint = kept().filter(later).min_by_key(|checkpoint| checkpoint.op);
+        checkpoint.map(|checkpoint| (checkpoint.clone(), 0))
+    }
+
+    /// Of another view, from beyond this log, or of a checkpoint that isn't known here.
+    fn ignore_get_state(&self) {}
+
+    /// It was answered just now.
+    fn ignore_duplicate(&self) {}
+}
