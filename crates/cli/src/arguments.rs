@@ -129,7 +129,10 @@ fn understand<T: FromArgs>(program: &str, given: &[String]) -> Result<T, EarlyEx
     let help = |arguments: &[String]| {
         let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         arguments.push("--help");
-        T::from_args(&[program], &arguments)
+        T::from_args(&[program], &arguments).map_err(|exit| EarlyExit {
+            output: help::with_short_usage(exit.output),
+            ..exit
+        })
     };
     let mut order = Order {
         command: command.concat(),

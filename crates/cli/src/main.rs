@@ -38,7 +38,8 @@ use std::process::ExitCode;
 
 use argh::FromArgs;
 
-/// Electrode: state-machine replication whose hot path runs in the kernel.
+/// Electrode: state-machine replication whose hot path runs in the Linux kernel. This command runs it as a replicated
+/// key-value store that speaks Redis's protocol. Start with `electrode dev`.
 #[derive(FromArgs, Debug)]
 struct Electrode {
     #[argh(subcommand)]

@@ -44,6 +44,7 @@ use reload::Reloads;
 #[argh(
     subcommand,
     name = "replica",
+    example = "electrode replica --index 0 --durability adaptive --resp 127.0.0.1:6379",
     error_code(1, "the replica couldn't start, or had to stop"),
     error_code(
         2,
@@ -59,12 +60,13 @@ pub(crate) struct Replica {
     #[argh(option)]
     index: u8,
 
-    /// with a line `shards`: run only this shard (default: a process for each). A shard adds its number to every port,
-    /// and has its state in shard-NUMBER below --state-dir
+    /// if the configuration has a line `shards`, run only this shard (default: run a process for each shard). A shard
+    /// adds its number to every port, and keeps its state in shard-NUMBER below --state-dir
     #[argh(option)]
     shard: Option<u16>,
 
-    /// with a line `shards`: leave the primaries where they are (default: they spread over the machines)
+    /// if the configuration has a line `shards`, leave the shards' primaries where they are (default: spread them
+    /// evenly over the machines)
     #[argh(switch)]
     no_spreading: bool,
 
@@ -72,38 +74,39 @@ pub(crate) struct Replica {
     #[argh(option)]
     interface: Option<String>,
 
-    /// where the programs take packets: tc (TC ingress), xdp, or auto (default): tc with --accelerate auto,
-    /// otherwise xdp
+    /// where the eBPF programs receive packets: tc (TC ingress), xdp, or auto (default). auto means tc with
+    /// --accelerate auto, and xdp otherwise. Attaching at XDP resets the link of many network cards
     #[argh(option, default = "electrode::Hook::Auto")]
     hook: electrode::Hook,
 
-    /// auto (default): the whole fast path, or user space with a warning; none; all; or a list of
-    /// broadcast, prepare, prepare-ok. With all or a list, a failure to attach is an error
+    /// which eBPF programs to use: auto (default), none, all, or a list of broadcast, prepare and prepare-ok. auto
+    /// uses all of them if it can, and otherwise warns and runs in user space. With all or a list, a failure to
+    /// attach is an error, and --hook defaults to xdp
     #[argh(option, default = "Accelerate::Auto")]
     accelerate: Accelerate,
 
-    /// state machine: kv (default) or null
+    /// the state machine: kv (default), which is the key-value store, or null, which echoes each request
     #[argh(option, default = "App::Kv")]
     app: App,
 
-    /// limit of the store's keys and values, in MiB; the same on all replicas of a new group. A later
-    /// change applies to the whole group (default: unlimited)
+    /// limit for the bytes of the store's keys and values, in MiB (default: unlimited). Give all replicas of a new
+    /// group the same value. Restarting one replica with another value changes it for the whole group
     #[argh(option)]
     quota_mib: Option<u32>,
 
-    /// limit of the replica's memory, in MiB, from 256; it applies as --quota-mib does. At the limit the store
-    /// refuses writes or evicts keys (default: unlimited)
+    /// limit for the memory of the replica's process, in MiB, at least 256 (default: unlimited). At the limit the
+    /// store refuses writes or evicts keys. Like --quota-mib, it is a setting of the whole group
     #[argh(option)]
     memory_limit_mib: Option<u32>,
 
-    /// which keys the store evicts at the quota or the memory limit, as in Redis: noeviction (default), allkeys-lru, volatile-lru,
-    /// allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or volatile-ttl; it applies as
-    /// --quota-mib does
+    /// which keys the store evicts at the quota or the memory limit, as in Redis: noeviction (default), allkeys-lru,
+    /// volatile-lru, allkeys-lfu, volatile-lfu, allkeys-random, volatile-random or volatile-ttl. Like --quota-mib, it
+    /// is a setting of the whole group
     #[argh(option, default = "Policy::NoEviction")]
     maxmemory_policy: Policy,
 
-    /// directory for the group ID, the promised view, and the log or the state saved at a stop
-    /// (default: $STATE_DIRECTORY, then ./electrode-INDEX.state)
+    /// directory for this replica's files: the group's ID, the latest view that it has joined, and its log, or in
+    /// memory mode the state that it saves when it stops (default: $STATE_DIRECTORY, then ./electrode-INDEX.state)
     #[argh(option)]
     state_dir: Option<PathBuf>,
 
@@ -116,7 +119,7 @@ pub(crate) struct Replica {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
-    /// file with a line NAME KEY [read] [prefix=TEXT] for each client (default:
+    /// file with the keys of native clients, one line NAME KEY [read] [prefix=TEXT] for each (default:
     /// $CREDENTIALS_DIRECTORY/client-keys if it exists, otherwise clients need no key)
     #[argh(option)]
     client_keys: Option<PathBuf>,
@@ -142,13 +145,13 @@ pub(crate) struct Replica {
     #[argh(option)]
     resp_master_name: Option<String>,
 
-    /// report the primary as the only master to Redis clients, and the backups as its replicas, which still take
-    /// writes (default: every replica reports itself as a master, except in a cluster)
+    /// tell Redis clients that the primary is the only master, and that the backups are its replicas. The backups
+    /// still accept writes (default: every replica reports itself as a master, except in a cluster)
     #[argh(switch)]
     resp_roles: bool,
 
-    /// HOST or HOST:PORT by which clients reach --resp, behind NAT or for a certificate's name (default: the address of
-    /// --resp; for 0.0.0.0 this replica's address in the group)
+    /// the HOST or HOST:PORT at which clients reach the Redis port. Set it behind NAT, or if the certificate has a
+    /// host name (default: the address of --resp, with this replica's address in the group in place of 0.0.0.0)
     #[argh(option)]
     resp_announce: Option<Announced>,
 
@@ -156,7 +159,8 @@ pub(crate) struct Replica {
     #[argh(option)]
     resp_sentinel: Option<SocketAddr>,
 
-    /// HOST or HOST:PORT by which clients reach --resp-sentinel (default: its port, at the host of --resp-announce)
+    /// the HOST or HOST:PORT at which clients reach the Sentinel port (default: the port of --resp-sentinel, at the
+    /// host of --resp-announce)
     #[argh(option)]
     resp_sentinel_announce: Option<Announced>,
 
@@ -187,46 +191,51 @@ pub(crate) struct Replica {
     #[argh(switch)]
     busy_poll: bool,
 
-    /// send a Prepare for each request, as in the Electrode paper: slower, and only for measurements;
-    /// the same on all replicas
+    /// send a separate Prepare message for each request, as in the Electrode paper. This is slower, and only for
+    /// measurements. Give it to all replicas or to none
     #[argh(switch)]
     no_batching: bool,
 
-    /// order all writes in user space, also those that the fast path could acknowledge alone
+    /// order every write in user space (default: the fast path may order and acknowledge native clients' writes by
+    /// itself)
     #[argh(switch)]
     no_kernel_writes: bool,
 
-    /// answer all reads in user space, also those that the fast path could answer under --read-leases
+    /// answer every read in user space (default: with --read-leases, the fast path may answer native clients'
+    /// repeated reads by itself)
     #[argh(switch)]
     no_kernel_reads: bool,
 
-    /// multiply the protocol's timeouts, for slow machines and long distances: 1 to 100, the same on
-    /// all replicas (default: 1)
+    /// multiply the protocol's timeouts by this number, from 1 (default) to 100, for slow machines and long
+    /// distances. Give all replicas the same value
     #[argh(option, default = "1")]
     timeout_factor: u8,
 
-    /// as primary, serve reads locally while holding a lease; assumes that no
-    /// clock runs an eighth faster than another. With --app kv it is a setting of the whole group
+    /// let the primary answer reads without a round trip to the backups, while it holds a lease. This assumes that no
+    /// replica's clock runs more than an eighth faster than another's. With --app kv it sets the group's setting
+    /// read-leases to yes
     #[argh(switch)]
     read_leases: bool,
 
-    /// the same at every replica that has readers; writes wait for those. With --app kv it sets
-    /// read-leases to all
+    /// like --read-leases, but a backup that gets reads also holds a lease, and answers them without a round trip.
+    /// Each write then waits for those backups. With --app kv it sets the group's setting read-leases to all
     #[argh(switch)]
     backup_leases: bool,
 
-    /// take no read lease as a backup, so that no write waits for this replica: for one on a slow link
+    /// never take a read lease as a backup, so that writes don't wait for this replica. Use it for a replica behind a
+    /// slow link
     #[argh(switch)]
     decline_lease: bool,
 
-    /// timeout of systemd's watchdog in seconds, if the unit has one (default: the unit's; at most 10
-    /// with a log on disk)
+    /// timeout of systemd's watchdog in seconds, if the unit has a watchdog (default: the unit's timeout, but at most
+    /// 10 if the log is on disk)
     #[argh(option)]
     watchdog_seconds: Option<u32>,
 
-    /// memory (default): a replica that crashes recovers from the others, and all data is lost if a
-    /// majority crashes; adaptive (recommended): a write is fsynced just after the reply while one replica more than a
-    /// majority has it, and otherwise before; disk: a write is always fsynced before it is acknowledged
+    /// when a write reaches the disk: memory (default), adaptive (recommended) or disk. With memory there is no log
+    /// on disk: a replica that crashes recovers from the others, and all data is lost if a majority crashes. With
+    /// adaptive a write is fsynced just after the reply if a majority and one more replica have it, and otherwise
+    /// before the reply. With disk it is always fsynced before the reply
     #[argh(option, default = "Mode::Memory", from_str_fn(durability))]
     durability: Mode,
 }

@@ -95,8 +95,11 @@ pub fn flags(helps: &[(String, String)]) -> BTreeSet<String> {
                 .iter()
                 .map(|name| name.trim_end_matches(','))
                 .collect();
-            // The usage line has `[--switch]`, but `[--option <value>]`.
-            let is_switch = usage.clone().any(|word| word == format!("[{}]", names[0]));
+            // The usage line has `[--switch]`, but `[--option <value>]`. A shortened one leaves that to the list.
+            let is_switch = match usage.clone().any(|word| word == "[OPTIONS]") {
+                true => !line.contains(" <value>"),
+                false => usage.clone().any(|word| word == format!("[{}]", names[0])),
+            };
             let value = if is_switch { "" } else { "=" };
             flags.extend(names.iter().map(|name| format!("{command} {name}{value}")));
         }

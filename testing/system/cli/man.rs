@@ -36,7 +36,11 @@ fn a_page_has_every_option_and_exit_code_of_the_help() {
             assert!(page.contains(&format!(".SH {section}\n")), "{command}");
         }
         let (usage, list) = help.split_once("\n\n").unwrap();
-        let options = usage.split([' ', '[', ']']);
+        // A long usage line omits the optional flags.
+        let listed = list.lines().filter(|line| line.starts_with("  --"));
+        let listed = listed.filter_map(|line| line.split_whitespace().next());
+        let listed = listed.filter(|name| *name != "--help,");
+        let options = usage.split([' ', '[', ']']).chain(listed);
         for option in options.filter(|word| word.starts_with("--") && word.len() > 2) {
             let tag = format!(".TP\n\\fB{option}\\fR");
             assert!(page.contains(&tag), "{command} {option}: {page}");

@@ -7,6 +7,9 @@ use argh::{EarlyExit, FromArgs};
 /// The column at which argh starts descriptions.
 const COLUMN: usize = 20;
 
+/// A longer usage line omits the optional flags.
+const LONGEST_USAGE: usize = 200;
+
 /// The help of one command.
 #[derive(Debug, Default)]
 pub(crate) struct Help {
@@ -123,6 +126,38 @@ impl Flag {
     }
 }
 
+/// The help to print. If its usage line is too long to read, the optional flags leave it, and the list of options
+/// shows which ones take a value.
+pub(super) fn with_short_usage(text: String) -> String {
+    let (usage, rest) = text.split_once('\n').unwrap_or_default();
+    if usage.len() <= LONGEST_USAGE {
+        return text;
+    }
+    // No flag's brackets contain others.
+    let mut pieces = usage.split(" [-");
+    let mut short = pieces.next().unwrap_or_default().to_owned() + " [OPTIONS]";
+    short.extend(pieces.filter_map(|piece| Some(piece.split_once(']')?.1)));
+    let options = Help::read(&text).options;
+    for line in rest.lines() {
+        let takes_value = |flag: &&Flag| {
+            let after = line.strip_prefix(&format!("  {}", flag.names.join(", ")));
+            flag.value.is_some() && after.is_some_and(|it| it.is_empty() || it.starts_with(' '))
+        };
+        let Some(flag) = options.iter().find(takes_value) else {
+            short += &format!("\n{line}");
+            continue;
+        };
+        let name = format!("  {}", flag.names.join(", "));
+        let (description, name) = (line[name.len()..].trim(), name + " <value>");
+        short += &match description {
+            "" => format!("\n{name}"),
+            _ if name.len() < COLUMN => format!("\n{name:COLUMN$}{description}"),
+            _ => format!("\n{name}\n{:COLUMN$}{description}", ""),
+        };
+    }
+    short
+}
+
 /// Adds a line of a list: a new entry, or more of the last entry's description.
 fn add(entries: &mut Vec<Entry>, line: &str) {
     let (name, description) = match line.split_at_checked(COLUMN) {
@@ -168,6 +203,19 @@ mod tests {
         /// where
         #[argh(positional)]
         places: Vec<String>,
+    }
+
+    #[test]
+    fn a_long_usage_line_keeps_only_what_is_required() {
+        let many = " [--a <a>]".repeat(20);
+        let text = format!(
+            "Usage: go{many} --name <name> [--fast] [--] [<places...>]\n\nOptions:\n  \
+             --a               first\n  --name            second\n  --fast            third"
+        );
+        let expected = "Usage: go [OPTIONS] --name <name> [<places...>]\n\nOptions:\n  \
+                        --a <value>       first\n  --name <value>    second\n  --fast            third";
+        assert_eq!(with_short_usage(text), expected);
+        assert_eq!(with_short_usage(expected.into()), expected);
     }
 
     #[test]
