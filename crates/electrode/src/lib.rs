@@ -79,7 +79,7 @@ pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionErr
 pub use electrode_config::{Cluster, Config, ConfigError, Endpoint, Place, ResolveError, Shard};
 pub use electrode_replica::{
     Accelerate, Accelerated, ClusterReport, DivergenceReport, DriverReport, Hook, Log, PeerReport,
-    Programs, Role, RoleChange, ShardReport, StatusReport,
+    Programs, Role, RoleChange, ShardReport, StatusReport, UsageReport,
     query::{Answer, Health},
     without_signals,
 };

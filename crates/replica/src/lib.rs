@@ -38,7 +38,7 @@ pub use electrode_driver::{Front as PolledFront, Local, Stopped};
 pub use electrode_status::metrics::Metric;
 pub use electrode_status::{
     Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
-    StatusReport, query,
+    StatusReport, UsageReport, query,
 };
 pub use error::RunError;
 pub use front::Front;

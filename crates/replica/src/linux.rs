@@ -65,6 +65,7 @@ pub(crate) struct Linux {
     pub(crate) is_stopping: bool,
     /// The front's cluster.
     pub(crate) cluster: Option<crate::ClusterReport>,
+    pub(crate) usage: electrode_status::usage::Meter,
     /// Status requests answered in the second that began at `.0`.
     pub(crate) status: (Time, u32),
     /// One record of the ring.

@@ -230,6 +230,7 @@ impl<'m> Process<'m> {
             bypasses_users: false,
             is_stopping: false,
             cluster: None,
+            usage: Default::default(),
             status: (Time(0), 0),
             record: Vec::new(),
             commit_times: CommitTimes::default(),
@@ -566,6 +567,12 @@ impl<'m> Process<'m> {
         self.look_at_addresses(now);
         self.look_at_access();
         (self.front.iter_mut()).for_each(|it| it.report_cluster(&mut self.linux.cluster));
+        if self.linux.usage.is_due(now) {
+            let metrics = self.front.as_ref().map(|front| front.metrics());
+            let (usage, core) = (&mut self.linux.usage, self.driver.core());
+            usage.measure(now, &metrics.unwrap_or_default());
+            usage.follow_archive(now, core.commit(), core.archived_to());
+        }
         self.linux.supervisor.feed(now);
         self.linux.fast_path.look(now);
     }

@@ -9,8 +9,10 @@ pub mod metrics;
 mod page;
 pub mod query;
 mod report;
+mod shards;
+pub mod usage;
 
 pub use report::{
     Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
-    StatusReport,
+    StatusReport, UsageReport,
 };

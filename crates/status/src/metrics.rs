@@ -3,7 +3,7 @@
 //! whether the replica takes part. Bounded in connections, bytes and time; the driver makes the report
 //! when it is asked, so that no counter is shared.
 
-mod machine;
+pub(crate) mod machine;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +22,7 @@ use crate::histogram::BOUNDS;
 use crate::history::{self, History};
 use crate::query::Answer;
 use crate::report::{DriverReport, StatusReport};
+use crate::shards::Shards;
 use crate::{page, query};
 use machine::Machine;
 
@@ -47,6 +48,7 @@ pub type Metric = (&'static str, &'static str, u64);
 pub(crate) struct Site {
     ask: Sender<Ask>,
     history: Rc<RefCell<History>>,
+    shards: Rc<Shards>,
     machine: Machine,
 }
 
@@ -55,6 +57,7 @@ impl Site {
         Site {
             ask,
             history: Rc::default(),
+            shards: Rc::default(),
             machine: Machine::new(state_dir),
         }
     }
@@ -96,6 +99,15 @@ impl Site {
         }
     }
 
+    /// The status page.
+    async fn html(&self) -> io::Result<String> {
+        let own = self.report().await;
+        let others = self.shards.ask(own.cluster.as_ref(), ANSWER);
+        let (answers, others) = smol::future::zip(self.group(), others).await;
+        let history = self.history.borrow();
+        Ok(page::render(&own, &answers?, &others, &history))
+    }
+
     /// The code, the type and the text that answer a request.
     async fn page(&self, line: &[u8]) -> (&'static str, &'static str, String) {
         const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -117,12 +129,8 @@ impl Site {
                 let text = format!("{}{}\n", report.status, reason.unwrap_or_default());
                 (code, TEXT, text)
             }
-            (Some(b"GET"), Some(b"/")) => match self.group().await {
-                Ok(answers) => {
-                    let cluster = self.report().await.cluster;
-                    let page = page::render(&answers, cluster.as_ref(), &self.history.borrow());
-                    ("200 OK", "text/html; charset=utf-8", page)
-                }
+            (Some(b"GET"), Some(b"/")) => match self.html().await {
+                Ok(page) => ("200 OK", "text/html; charset=utf-8", page),
                 Err(error) => ("500 Internal Server Error", TEXT, format!("{error}\n")),
             },
             (Some(b"GET"), Some(b"/status.json")) => {

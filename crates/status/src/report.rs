@@ -158,6 +158,9 @@ pub struct StatusReport {
     /// The group's cluster, if it is in one or is to join one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterReport>,
+    /// Its load, and the memory and disk that it uses; `None` from releases before 0.5.0.
+    #[serde(default)]
+    pub usage: Option<UsageReport>,
     /// How much of the fast path is in use.
     pub accelerated: Accelerated,
     /// The other replicas, as seen from here.
@@ -248,6 +251,41 @@ impl Accelerated {
     }
 }
 
+/// A replica's load, and the memory and disk that it uses. The numbers of the store and the Redis port are
+/// measured once a second, and are `None` if the replica has no store or no such port.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UsageReport {
+    /// The Redis commands that this replica received in the last second.
+    pub commands_per_second: Option<u64>,
+    /// The Redis requests for data that it answered in that second. Pipelined commands can share one request.
+    pub requests_per_second: Option<u64>,
+    /// Their mean time from arrival to reply, in microseconds; `None` if there were none.
+    pub request_mean_us: Option<u64>,
+    /// Connections to its Redis and Sentinel ports.
+    pub clients: Option<u64>,
+    /// The keys of the store, in all databases.
+    pub keys: Option<u64>,
+    /// The size of the data, as the limit in `data_limit_bytes` counts it. Without a limit it is their estimated memory.
+    pub data_bytes: Option<u64>,
+    /// The quota, or the data's share of the memory limit: the one that is closer to being reached.
+    pub data_limit_bytes: Option<u64>,
+    /// Whether the store refuses writes that add data, because of that limit or of `disks_full`.
+    pub store_full: bool,
+    /// Whether too many of the group's disks are nearly full.
+    pub disks_full: bool,
+    /// The resident memory of the process.
+    pub resident_bytes: Option<u64>,
+    /// The space that is available on the filesystem of the log; `None` in memory mode.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that filesystem.
+    pub disk_size_bytes: Option<u64>,
+    /// An archive has copied all ops that were committed here more than so many milliseconds ago. `None` if no archive has
+    /// asked this replica for its log since it started.
+    pub archive_age_ms: Option<u64>,
+}
+
 /// A cluster, as one of its replicas knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -298,6 +336,10 @@ pub struct ShardReport {
     pub primary: Option<String>,
     /// `serving`, `degraded` (a replica is down), `joining` or `unreachable`.
     pub status: String,
+    /// Its replicas, as in a `shard` line, for the status page. They aren't sent, so that many groups fit a datagram.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub addresses: String,
 }
 
 /// Replicas have different state digests after the same op.

@@ -46,15 +46,16 @@ fn three_groups_share_the_slots_and_the_page_shows_them() {
     let address = dev.line("Status")[2]
         .replace("http://", "")
         .replace('/', "");
-    let (mut stream, mut page) = (TcpStream::connect(address).unwrap(), String::new());
-    stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    stream.read_to_string(&mut page).unwrap();
-    assert!(
-        page.contains(&format!(
-            "<tr><td>2<td class=number>5462<td>{owner}<td>serving"
-        )),
-        "{page}"
-    );
+    wait_until("the other shard's key on the page", || {
+        let (mut stream, mut page) = (TcpStream::connect(&address).unwrap(), String::new());
+        stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+        stream.read_to_string(&mut page).unwrap();
+        let start = format!("<tr><td>2<td class=number>5462<td>{owner}<td class=good>serving");
+        let row = page.lines().find_map(|line| line.strip_prefix(&start));
+        // Commands, latency and clients come before the keys.
+        let keys = row.and_then(|row| row.split("<td class=number>").nth(4));
+        keys == Some("1") && page.contains("<h1>The cluster is serving</h1>")
+    });
     stop(dev);
 }
 

@@ -53,6 +53,9 @@ pub(super) fn report(
             Standing::Member if profile.nodes.iter().any(|it| it.is_down) => "degraded",
             Standing::Member => "serving",
         });
+        if let Some(addresses) = cluster.details.addresses.get(&shard) {
+            group.addresses.clone_from(addresses);
+        }
         report.shards.push(group);
     }
     Some(report)

@@ -14,6 +14,11 @@ impl Service {
         let evicts = store.policy() != Policy::NoEviction;
         let mut metrics = vec![
             (
+                "store_keys",
+                "Keys in all databases.",
+                store.databases().map(|(_, keys, _)| keys as u64).sum(),
+            ),
+            (
                 "store_used_bytes",
                 "Size of the keys and values, as the quota counts it.",
                 store.used_bytes(),
@@ -42,6 +47,11 @@ impl Service {
                 "store_defragmented_bytes_total",
                 "Bytes that were moved out of the allocator's sparse pages.",
                 self.machine.defragmented_bytes(),
+            ),
+            (
+                "store_full",
+                "1 while the store refuses writes that add data: at its quota or memory limit, or because of full disks.",
+                store.is_full().into(),
             ),
             (
                 "store_disk_full",
@@ -105,7 +115,7 @@ impl Service {
         ]
     }
 
-    fn port_metrics(&self) -> [Metric; 10] {
+    fn port_metrics(&self) -> [Metric; 12] {
         let (statistics, hub) = (&self.statistics, &self.hub);
         let blocked = hub.clients.values().filter(|it| it.details.is_blocked);
         let commands = statistics.calls().iter().map(|it| it.count).sum();
@@ -144,6 +154,16 @@ impl Service {
                 "redis_commands_total",
                 "Commands received at this replica.",
                 commands,
+            ),
+            (
+                "redis_requests_total",
+                "Requests for data that this replica has answered. Commands that a client pipelines can share one request.",
+                statistics.requests,
+            ),
+            (
+                "redis_request_microseconds_total",
+                "The time of those requests from arrival to reply, including the wait for the group.",
+                (statistics.request_time / 1000) as u64,
             ),
             ("redis_errors_total", "Error replies.", statistics.errors),
             (

@@ -32,6 +32,8 @@ pub(crate) struct Room {
     /// The bytes of the last checkpoint that was offered.
     state: AtomicU64,
     free: AtomicU64,
+    /// The available and the total bytes of the filesystem, at the last measurement.
+    filesystem: [AtomicU64; 2],
     is_tight: AtomicBool,
     is_low: AtomicBool,
     lacks_inodes: AtomicBool,
@@ -60,6 +62,7 @@ impl Room {
             reserve: state_dir.join(RESERVE),
             state: AtomicU64::new(0),
             free: AtomicU64::new(0),
+            filesystem: Default::default(),
             is_tight: AtomicBool::new(false),
             is_low: AtomicBool::new(false),
             lacks_inodes: AtomicBool::new(false),
@@ -90,6 +93,8 @@ impl Room {
         let space = statvfs(&self.log).ok().filter(|it| it.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
         let available = bytes(space.f_bavail).saturating_add(self.closing.load(Relaxed));
+        self.filesystem[0].store(available, Relaxed);
+        self.filesystem[1].store(bytes(space.f_blocks), Relaxed);
         // Some file systems count no inodes, and some make them of free blocks.
         let lacks_inodes = space.f_files > 0 && space.f_favail < INODES && available >= 1 << 20;
         if !self.lacks_inodes.swap(lacks_inodes, Relaxed) && lacks_inodes {
@@ -104,6 +109,12 @@ impl Room {
             self.usage(),
             held,
         ))
+    }
+
+    /// The available and the total bytes of the filesystem, without waiting for it.
+    pub(crate) fn filesystem(&self) -> Option<[u64; 2]> {
+        let [available, size] = self.filesystem.each_ref().map(|it| it.load(Relaxed));
+        (size > 0).then_some([available, size])
     }
 
     fn usage(&self) -> Usage {

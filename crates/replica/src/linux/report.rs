@@ -120,6 +120,7 @@ impl Linux {
             // The programs may have been loaded before a peer began to encrypt.
             (accelerated.writes, accelerated.reads) = (false, false);
         }
+        let space = self.journal.as_ref().and_then(|it| it.room()?.filesystem());
         // Anyone may ask for the status.
         let shown = |Digest(digest)| match door.encryption() {
             Encryption::Off => format!("{digest:016x}"),
@@ -141,6 +142,7 @@ impl Linux {
             .to_owned(),
             bypasses_users: self.bypasses_users,
             cluster: self.cluster.clone(),
+            usage: Some(self.usage.report(now, space)),
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
             catching_up: driver.health(self.disk_is_full()).lags(),

@@ -369,7 +369,8 @@ impl Kv {
     }
 
     /// Whether the quota is reached.
-    pub(crate) fn is_full(&self) -> bool {
+    #[must_use]
+    pub fn is_full(&self) -> bool {
         (self.quota).is_some_and(|quota| quota.is_reached(&self.space))
     }
 

@@ -148,7 +148,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The lowest op after which a reader still needs the log.
-    pub(in crate::replica) fn archived_to(&self) -> Option<OpNumber> {
+    #[must_use]
+    pub fn archived_to(&self) -> Option<OpNumber> {
         let readers = self.log_readers.0.values();
         let present = readers.filter(|(_, until)| *until > self.now);
         present.map(|(op, _)| *op).min()
