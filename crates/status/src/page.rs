@@ -36,11 +36,11 @@ const HEAD: &str = r#"<!doctype html>
   .number { text-align: right; font-variant-numeric: tabular-nums; white-space: nowrap; }
   td.bad { color: var(--bad); font-weight: 600; }
   td.weak { color: var(--weak); font-weight: 600; }
-  small { display: block; font-weight: 400; opacity: .8; max-width: 24rem; }
+  small { display: block; clear: right; font-weight: 400; opacity: .8; max-width: 24rem; }
   .charts { display: grid; grid-template-columns: repeat(auto-fill, minmax(19rem, 1fr)); gap: .8rem; margin-top: .8rem; }
   figure { margin: 0; padding: .6rem .8rem; border: 1px solid #8884; border-radius: .5rem; }
   figcaption { font-weight: 600; }
-  figcaption strong { float: right; font-size: 1.4rem; font-variant-numeric: tabular-nums; }
+  figcaption strong { float: right; font-size: 1.4rem; line-height: 1.1; font-variant-numeric: tabular-nums; }
   svg { display: block; width: 100%; margin-top: .4rem; }
   text { font-size: 11px; fill: currentColor; opacity: .75; }
   path { fill: none; stroke: currentColor; stroke-width: 2; stroke-linecap: round; stroke-linejoin: round; }
@@ -239,7 +239,8 @@ fn replica_cells(report: &StatusReport, behind: u64, page: &mut String) {
     );
     let usage = report.usage.clone().unwrap_or_default();
     let show = |unit: Unit, value: Option<u64>| unit.show(value.map(|value| value as f64));
-    let native = (report.sessions > 0).then(|| format!("{} sessions", report.sessions));
+    // A Redis server has a session of its own, which would only confuse its users.
+    let native = (usage.clients.is_none()).then(|| format!("{} sessions", report.sessions));
     let state = format!("state: {}", show(Unit::Bytes, Some(report.state_bytes)));
     let disk = match usage.disk_size_bytes {
         None if report.durability == "memory" => Some("memory mode".to_owned()),
@@ -331,7 +332,7 @@ mod tests {
         history.add(begun, &answers);
         history.add(begun + Duration::from_secs(150), &answers);
         let parts = [
-            "Memory for data<strong>100 MiB</strong><small>25% of the 400 MiB",
+            "Memory for data<strong>100 MiB</strong><small>25% of their limit, 400 MiB",
             ">200 MiB</text>",
             ">−5 min</text>",
             "<path class=limit d=\"M58 8.0H334\"/><path class=line0 d=\"M196.0 71.0h0L334.0 71.0\"/>",

@@ -282,7 +282,7 @@ pub struct UsageReport {
     /// The size of that filesystem.
     pub disk_size_bytes: Option<u64>,
     /// An archive has copied all ops that were committed here more than so many milliseconds ago. `None` if no archive has
-    /// asked this replica for its log since it started.
+    /// caught up since this replica started.
     pub archive_age_ms: Option<u64>,
 }
 

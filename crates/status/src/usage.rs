@@ -27,8 +27,8 @@ struct Totals {
 
 #[derive(Clone, Copy, Debug)]
 struct Archive {
-    /// The archive has all ops that were committed at this time. At first it is when the archive appeared.
-    complete_at: Time,
+    /// The archive has all ops that were committed at this time. `None`: it hasn't caught up yet.
+    complete_at: Option<Time>,
     /// A later commit number, which it hadn't reached yet.
     awaited: OpNumber,
     awaited_since: Time,
@@ -89,10 +89,10 @@ impl Meter {
             return;
         };
         let complete_at = match self.archive {
-            _ if archived >= commit => now,
-            Some(archive) if archived >= archive.awaited => archive.awaited_since,
+            _ if archived >= commit => Some(now),
+            Some(archive) if archived >= archive.awaited => Some(archive.awaited_since),
             Some(_) => return,
-            None => now,
+            None => None,
         };
         self.archive = Some(Archive {
             complete_at,
@@ -104,12 +104,12 @@ impl Meter {
     /// The report, with the available and the total bytes of the log's filesystem.
     #[must_use]
     pub fn report(&self, now: Time, filesystem: Option<[u64; 2]>) -> UsageReport {
-        let age_ms = |archive: Archive| now.0.saturating_sub(archive.complete_at.0) / 1_000_000;
+        let complete_at = self.archive.and_then(|archive| archive.complete_at);
         UsageReport {
             resident_bytes: resident_bytes(),
             disk_free_bytes: filesystem.map(|[available, _]| available),
             disk_size_bytes: filesystem.map(|[_, size]| size),
-            archive_age_ms: self.archive.map(age_ms),
+            archive_age_ms: complete_at.map(|then| now.0.saturating_sub(then.0) / 1_000_000),
             ..self.latest.clone()
         }
     }
@@ -175,7 +175,8 @@ mod tests {
             meter.follow_archive(at(seconds), OpNumber(commit), archived.map(OpNumber));
             meter.report(at(seconds), None).archive_age_ms
         };
-        assert_eq!(age(1, 10, None), None);
+        assert_eq!(age(0, 10, None), None);
+        assert_eq!(age(1, 10, Some(4)), None);
         assert_eq!(age(2, 10, Some(10)), Some(0));
         assert_eq!(age(3, 20, Some(10)), Some(1000));
         assert_eq!(age(9, 30, Some(19)), Some(7000));

@@ -116,6 +116,6 @@ fn a_browser_shows_the_load_and_whether_the_group_serves() {
     });
     group.kill(2);
     open_until(&url, |page| {
-        page.contains("<header class=\"bad\">") && page.contains("Bring back the others")
+        page.contains("<header class=\"bad\">") && page.contains("bring them back")
     });
 }

@@ -70,7 +70,7 @@ fn charts(now: &Moment) -> Vec<Chart> {
     if load.keys.is_some() {
         let note = match load.data_bytes.zip(load.data_limit_bytes) {
             Some((bytes, limit)) => format!(
-                "{:.0}% of the {} that data may take",
+                "{:.0}% of their limit, {}",
                 100.0 * bytes / limit,
                 Unit::Bytes.show(Some(limit))
             ),
@@ -110,7 +110,7 @@ fn charts(now: &Moment) -> Vec<Chart> {
             &[|moment| moment.load.archive_age_ms],
             match load.archive_age_ms {
                 Some(_) => "it may lack writes that are newer",
-                None => "no archive is copying this group",
+                None => "no archive has caught up yet",
             },
         ),
         chart(
@@ -123,7 +123,7 @@ fn charts(now: &Moment) -> Vec<Chart> {
             "Commit latency",
             Unit::Microseconds,
             &[|moment| moment.commit_p99_us, |moment| moment.commit_p50_us],
-            &format!("<b class=line0>p99</b>; <b class=line1>p50</b> is {p50}"),
+            &format!("<b class=line0>99th percentile</b>; the <b class=line1>median</b> is {p50}"),
         ),
     ]);
     charts
@@ -145,7 +145,11 @@ impl Chart {
             unit.show(self.lines[0](now))
         );
         for value in [0.0, end / 2.0, end] {
-            let (y, label) = (y(value), unit.show_as(value, end));
+            let label = match value > 0.0 {
+                true => unit.show_as(value, end),
+                false => "0".to_owned(),
+            };
+            let y = y(value);
             let _ = write!(
                 page,
                 "<path class=grid d=\"M{LEFT} {y}H{RIGHT}\"/><text x={} y={} text-anchor=end>{label}</text>",

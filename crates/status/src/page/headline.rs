@@ -36,20 +36,26 @@ impl Headline {
         let usage = primary.and_then(|report| report.usage.as_ref());
 
         let (condition, title, first) = if !health.serves() {
-            let title = match voters().filter(|answer| answer.report.is_ok()).count() < needed {
-                true => "The group is not serving, as far as this replica can see",
-                false => "The group is not serving",
-            };
-            (Condition::Down, title, outage(answers, working, needed))
+            let replying = voters().filter(|answer| answer.report.is_ok()).count();
+            match replying < needed {
+                true => {
+                    let title = "The group is not serving, as far as this replica can see";
+                    (Condition::Down, title, lost_majority(answers, needed))
+                }
+                false => {
+                    let why = outage(answers, working >= needed).to_owned();
+                    (Condition::Down, "The group is not serving", why)
+                }
+            }
         } else if let Some(remedy) = usage.and_then(full_store) {
             let title = "The group serves reads, but refuses writes that add data";
             (Condition::Full, title, remedy.to_owned())
         } else {
             let spare = match working.saturating_sub(needed) {
                 0 => "The next failure stops the group.".to_owned(),
-                spare => format!("The group keeps serving if {spare} of them should fail."),
+                spare => format!("The group can lose {spare} of them and keep serving."),
             };
-            let first = format!("Working replicas: {working} of {count}. {spare}");
+            let first = format!("{working} of {count} replicas are working. {spare}");
             match details.is_empty() && health.is_whole() {
                 true => (Condition::Good, "The group is serving", first),
                 false => {
@@ -152,22 +158,22 @@ fn named(shards: &[u16]) -> String {
     format!("{noun} {}", numbers.join(", "))
 }
 
-/// Why a group doesn't serve.
-fn outage(answers: &[Answer], working: usize, needed: usize) -> String {
+/// Why a group doesn't serve although a majority replies.
+fn outage(answers: &[Answer], is_majority_ready: bool) -> &'static str {
     let mut groups = reports(answers).filter_map(|report| report.group.as_ref());
     let first = groups.next();
     if groups.any(|group| Some(group) != first) {
-        return "The replicas belong to different groups. Check their configuration files and state directories."
-            .to_owned();
+        "The replicas belong to different groups. Check their configuration files and state directories."
+    } else if reports(answers).any(|report| report.commits_stalled) {
+        "The primary can't commit writes. Check the replicas' disks, and the network between them."
+    } else if is_majority_ready {
+        "The replicas have no primary. An election normally ends within a second; if this lasts, read their logs."
+    } else {
+        "Too few replicas are ready. If this lasts, `electrode status` says what each one waits for."
     }
-    if reports(answers).any(|report| report.commits_stalled) {
-        return "The primary can't commit writes. Check the replicas' disks, and the network between them."
-            .to_owned();
-    }
-    if working >= needed {
-        return "The replicas have no primary. An election normally ends within a second; if this lasts, read their logs."
-            .to_owned();
-    }
+}
+
+fn lost_majority(answers: &[Answer], needed: usize) -> String {
     let warning = match reports(answers).any(|report| report.durability == "memory") {
         true => {
             " Don't kill a replica that still runs: its memory may hold the only copy of the data."
@@ -175,8 +181,9 @@ fn outage(answers: &[Answer], working: usize, needed: usize) -> String {
         false => "",
     };
     format!(
-        "The group needs {needed} working replicas, and has {working}. Bring back the others. If they are lost for good, \
-         follow \"A lost majority\" in the manual's page on recovery.{warning}"
+        "The group needs {needed} replicas, and fewer reply. If only this machine is cut off, the others still serve. \
+         Otherwise bring them back, or if they are lost for good, follow \"A lost majority\" in the manual's page on \
+         recovery.{warning}"
     )
 }
 
@@ -288,7 +295,7 @@ mod tests {
         let check = |up, change, condition, words| {
             assert_says(&Headline::of_group(&group(up, change)), condition, words);
         };
-        check(3, |_| {}, Good, "keeps serving if 1 of them");
+        check(3, |_| {}, Good, "can lose 1 of them");
         check(2, |_| {}, NeedsAttention, "Replica 2 doesn't reply. Start");
         check(2, |_| {}, NeedsAttention, "The next failure stops");
         check(1, |_| {}, Down, "as far as this replica can see");
@@ -296,6 +303,7 @@ mod tests {
         check(3, |it| it.role.clear(), Down, "no primary");
         check(3, |it| it.disk_stalled = it.index > 0, Down, "Free some");
         check(3, |it| it.commits_stalled = true, Down, "can't commit");
+        check(1, |it| it.commits_stalled = true, Down, "fewer reply");
         let apart = |it: &mut StatusReport| it.group = Some(it.index.to_string());
         check(3, apart, Down, "different groups");
         let lags = |it: &mut StatusReport| it.catching_up = it.index == 1;
