@@ -104,6 +104,7 @@ mod value;
 mod warnings;
 mod written;
 
+pub(crate) use arithmetic::fold;
 pub use calls::{BPF_ADJ_ROOM_MAC, BPF_ADJ_ROOM_NET, BPF_F_RECOMPUTE_CSUM};
 pub use condition::Cond;
 pub use content::InMemory;

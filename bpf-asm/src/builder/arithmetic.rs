@@ -128,7 +128,7 @@ pub(super) const fn covering(max: u64) -> u64 {
     }
 }
 
-fn fold(width: Width, op: AluOp, a: u64, b: u64) -> Option<u64> {
+pub(crate) fn fold(width: Width, op: AluOp, a: u64, b: u64) -> Option<u64> {
     let bits = if width == Width::W64 { 64 } else { 32 };
     let by = u32::try_from(b).ok().filter(|by| *by < bits);
     let (a, b) = if bits == 32 {

@@ -7,7 +7,7 @@
 use super::range::{Linux, Range};
 use super::state::{Needs, State, Value};
 use crate::helper as id;
-use crate::insn::{AtomicOp, Imm64, Insn, Reg, Source};
+use crate::insn::{AtomicOp, Imm64, Insn, JumpOp, Reg, Source};
 use crate::program::Function;
 
 /// The instructions that the verifier follows before it gives up (`BPF_COMPLEXITY_LIMIT_INSNS`).
@@ -259,7 +259,7 @@ impl<'i> Walk<'i> {
                 let operands = [Source::Reg(dst), src];
                 let [a, b] = operands.map(|it| path.state.get(it).range);
                 let ways = [true, false].map(|holds| a.assume((width, op, holds), b, self.linux));
-                return self.branch(path, operands, ways);
+                return self.branch(path, op, operands, ways);
             }
             insn => {
                 let needs = self.execute(&mut path.state, insn);
@@ -318,14 +318,18 @@ impl<'i> Walk<'i> {
                 _ => state.set(src, Value::ANY),
             },
             call => {
-                let size = match call {
-                    Insn::Call { helper } => size_argument(helper),
+                let helper = match call {
+                    Insn::Call { helper } => Some(helper),
                     _ => None,
                 };
+                let size = helper.and_then(size_argument);
                 let precise = size.map_or(0, |size| 3 << (size - 1));
                 let needs = state.earlier(Needs { precise, read: 0 });
                 self.jumps += 1;
                 state.clobber();
+                if helper == Some(id::RINGBUF_RESERVE) && self.linux == Linux::V6_1 {
+                    state.reserve(self.instructions);
+                }
                 return needs;
             }
         }
@@ -340,6 +344,7 @@ impl<'i> Walk<'i> {
     fn branch(
         &mut self,
         path: &mut Path,
+        op: JumpOp,
         operands: [Source; 2],
         ways: [Option<[Range; 2]>; 2],
     ) -> bool {
@@ -349,6 +354,11 @@ impl<'i> Walk<'i> {
             [Some(taken), Some(other)] => {
                 let mut later = path.clone();
                 later.state.learn(operands, taken);
+                match op {
+                    JumpOp::Le => later.state.learn_at_most(operands[0], operands[1]),
+                    JumpOp::Gt => path.state.learn_at_most(operands[0], operands[1]),
+                    _ => {}
+                }
                 self.jump(&mut later, at);
                 self.waiting.push(later);
                 path.checkpoint

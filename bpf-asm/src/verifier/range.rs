@@ -1,8 +1,8 @@
 //! What the verifier knows about a number: an interval for all of it and for its lower half, and its known bits.
 
 use super::bits::Bits;
+use crate::builder::fold;
 use crate::insn::{AluOp, JumpOp, Width};
-use crate::interpreter::arithmetic::{alu32, alu64};
 
 /// The verifier that is modelled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -159,7 +159,7 @@ impl Range {
         Range::ANY.cut(bits)
     }
 
-    fn constant(self) -> Option<u64> {
+    pub(super) fn constant(self) -> Option<u64> {
         (self.bits.unknown == 0).then_some(self.bits.value)
     }
 
@@ -215,8 +215,10 @@ impl Range {
         let is_shift = matches!(op, AluOp::Lsh | AluOp::Rsh | AluOp::Arsh);
         let result = match (op, a.constant().zip(b.constant())) {
             (AluOp::Div | AluOp::SDiv | AluOp::Mod | AluOp::SMod, _) => Range::ANY,
-            (_, Some((a, b))) if bits == 32 => Range::exactly(alu32(op, a as u32, b as u32).into()),
-            (_, Some((a, b))) => return Range::exactly(alu64(op, a, b)),
+            (_, Some((a, b))) => match fold(width, op, a, b) {
+                Some(result) => return Range::exactly(result),
+                None => Range::ANY,
+            },
             _ => Range {
                 whole: match bits {
                     64 => a.whole.compute(op, b.whole),
@@ -269,7 +271,7 @@ impl Range {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::interpreter::arithmetic::{holds32, holds64};
+    use crate::interpreter::arithmetic::{alu32, alu64, holds32, holds64};
 
     /// Runs random operations on numbers and on their ranges.
     #[test]

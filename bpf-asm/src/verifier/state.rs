@@ -20,11 +20,53 @@ enum Form {
     Frame,
 }
 
+/// What a value may point to, beside the frame.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pointer {
+    Other,
+    Context,
+    /// A ring record, with a name for the call that reserved it. Linux 6.1 takes no two of those for equal.
+    Record(u64),
+    /// A field of the context plus a constant. If that is the packet's start, so many bytes were compared with its end.
+    Packet {
+        offset: i32,
+        checked: i32,
+    },
+}
+
+impl Pointer {
+    fn plus(self, distance: Range) -> Pointer {
+        match (self, distance.constant()) {
+            (Pointer::Packet { offset, checked }, Some(distance)) => Pointer::Packet {
+                offset: offset.wrapping_add(distance as i32),
+                checked,
+            },
+            (Pointer::Record(_), _) => self,
+            _ => Pointer::Other,
+        }
+    }
+
+    fn covers(self, other: Pointer) -> bool {
+        match (self, other) {
+            (
+                Pointer::Packet { offset, checked },
+                Pointer::Packet {
+                    offset: other_offset,
+                    checked: other_checked,
+                },
+            ) => checked == 0 || offset == other_offset && checked <= other_checked,
+            (Pointer::Record(_), _) => self == other,
+            _ => true,
+        }
+    }
+}
+
 /// The content of a register or a stack slot.
 #[derive(Clone, Copy)]
 pub(super) struct Value {
     pub(super) range: Range,
     form: Form,
+    pointer: Pointer,
     /// Copies of a number have the same name, unless it is 0.
     name: u64,
     /// The places at the last checkpoint from which it was computed.
@@ -38,6 +80,7 @@ impl Value {
         Value {
             range,
             form: Form::Plain,
+            pointer: Pointer::Other,
             name: 0,
             sources: 0,
         }
@@ -89,6 +132,7 @@ impl State {
             form: Form::Frame,
             ..Value::new(Range::exactly(0))
         };
+        values[place(Reg::R1)].pointer = Pointer::Context;
         State { values, written: 0 }
     }
 
@@ -106,6 +150,11 @@ impl State {
     /// Forgets the registers that a call may change.
     pub(super) fn clobber(&mut self) {
         self.values[..=5].fill(Value::ANY);
+    }
+
+    /// Makes a call's result a new ring record. `fresh` is a name that no record has yet.
+    pub(super) fn reserve(&mut self, fresh: u64) {
+        self.values[place(Reg::R0)].pointer = Pointer::Record(fresh);
     }
 
     /// From now on, sources and writes are counted from here.
@@ -128,7 +177,8 @@ impl State {
         let mut pairs = self.values.iter().zip(&other.values).enumerate();
         pairs.all(|(at, (was, is))| {
             (needs.read >> at & 1 == 0 || was.form == is.form)
-                && (needs.precise >> at & 1 == 0 || was.range.contains(is.range))
+                && (needs.precise >> at & 1 == 0
+                    || was.range.contains(is.range) && was.pointer.covers(is.pointer))
         })
     }
 
@@ -142,6 +192,11 @@ impl State {
                     b.form
                 } else {
                     a.form
+                },
+                pointer: match (op, a.pointer) {
+                    (AluOp::Add, Pointer::Other) => b.pointer.plus(a.range),
+                    (AluOp::Add, _) => a.pointer.plus(b.range),
+                    _ => Pointer::Other,
                 },
                 sources: a.sources | b.sources,
                 ..Value::new(a.range.compute(width, op, b.range))
@@ -180,6 +235,14 @@ impl State {
                 form: Form::Plain,
                 ..it.cut(bits)
             },
+            Some((it, _)) if it.pointer != Pointer::Other && i64::from(bytes) == SLOT => it,
+            _ if base.pointer == Pointer::Context => Value {
+                pointer: Pointer::Packet {
+                    offset: 0,
+                    checked: 0,
+                },
+                ..Value::new(Range::of_bits(bits))
+            },
             _ => Value::new(Range::of_bits(bits)),
         };
         Needs {
@@ -212,6 +275,7 @@ impl State {
                     form: Form::Spilled(bytes),
                     ..value.cut(8 * u32::from(bytes))
                 },
+                _ if is_whole && value.pointer != Pointer::Other => value,
                 _ => Value::ANY,
             };
         }
@@ -240,6 +304,20 @@ impl State {
         }
         for operand in operands {
             self.copies(operand).for_each(|it| it.sources = all);
+        }
+    }
+
+    /// Follows the way on which `a <= b`. If `b` is the packet's end, all pointers into the packet learn that.
+    pub(super) fn learn_at_most(&mut self, a: Source, b: Source) {
+        let (Pointer::Packet { offset: end, .. }, Pointer::Packet { offset: 0, .. }) =
+            (self.get(a).pointer, self.get(b).pointer)
+        else {
+            return;
+        };
+        for value in &mut self.values {
+            if let Pointer::Packet { checked, .. } = &mut value.pointer {
+                *checked = end.max(*checked);
+            }
         }
     }
 
