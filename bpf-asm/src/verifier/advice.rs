@@ -69,6 +69,11 @@ const ADVICE: &[(&str, &str)] = &[
         "this hook has no such helper; the helper's documentation names the hooks that do",
     ),
     (
+        "unknown#195896080",
+        "the loader found no such field in this kernel. `Object::check_fields` names it and the reason; \
+         a field of an enum type needs `#[kernel(enum = \"name\")]`, as `bpf-asm btf` prints it",
+    ),
+    (
         "unknown func",
         "this kernel, or this hook, has no such helper",
     ),

@@ -151,6 +151,12 @@ fn a_complaint_without_a_walk_is_told_alone() {
 }
 
 #[test]
+fn a_field_that_the_loader_did_not_find_is_not_taken_for_a_helper() {
+    let told = explain("invalid func unknown#195896080", &linked(LOOP), &[]);
+    assert!(told.advice.unwrap().contains("check_fields"));
+}
+
+#[test]
 fn numbers_that_no_instruction_has_do_no_harm() {
     let log = "999: (bf) r0 = r9\n99999999999999999999999: (bf) r0 = r9\n: (\n(: )\n5:\n5: (\n5: (bf)\nfrom : \nR=\n";
     let told = explain(log, &linked(LOOP), &[]);
