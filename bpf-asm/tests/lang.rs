@@ -13,6 +13,7 @@ mod meaning;
 mod more_tools;
 mod paths;
 mod structs;
+mod sums;
 mod tools;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp};

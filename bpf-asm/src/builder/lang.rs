@@ -41,6 +41,7 @@ pub(crate) mod shadow;
 mod slices;
 pub(crate) mod special_maps;
 mod spills;
+mod sums;
 pub(crate) mod text;
 pub(crate) mod timers;
 mod tree;

@@ -107,6 +107,7 @@ impl Writer<'_> {
         self.check_long_copies();
         self.discard_at_panics();
         self.avoid_spills();
+        self.unlink_sums();
         std::mem::take(&mut self.learned)
     }
 }
