@@ -262,7 +262,8 @@ impl Target {
         }
     }
 
-    /// The same, but building doesn't estimate whether Linux 6.1 and 6.12 can follow all paths through the loops.
+    /// The same, but building doesn't estimate whether Linux 6.1 and 6.12 can follow all paths through the loops,
+    /// and allows a large key or value in a ring record, which needs Linux 6.2.
     /// That is quicker, and right for a program that is known to load on its kernels.
     #[must_use]
     pub fn without_path_check(self) -> Target {

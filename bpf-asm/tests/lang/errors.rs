@@ -3,6 +3,7 @@
 use bpf_asm::builder::BuildError;
 use bpf_asm::lang::*;
 use bpf_asm::program::Program;
+use bpf_asm::target::Target;
 
 const SOURCE: &str = include_str!("errors.rs");
 
@@ -16,6 +17,27 @@ fn refused(result: Result<Program, BuildError>, code: &str, words: &str) {
         "{error}: {line}"
     );
     assert!(error.to_string().contains(words), "{error}");
+}
+
+#[test]
+fn a_large_value_in_a_ring_record_needs_a_later_kernel_than_6_1() {
+    const RING: RingBuf = RingBuf::new("ring", 4096);
+    #[program(Xdp, otherwise = 0, target = target)]
+    fn it<const N: usize>(target: &Target, is_inserted: bool) -> u32 {
+        let record = RING.record::<[u8; N]>()?;
+        if is_inserted {
+            build_time!(Hash::<u32, [u8; N]>::new("values", 1)).insert(&0, record);
+        } else {
+            build_time!(Events::<[u8; N]>::new("events", 4096)).send(record);
+        }
+        discard(record, 0);
+        1
+    }
+    let common = Target::common();
+    refused(it::<264>(&common, true), ".insert(", "per-CPU `Array`");
+    super::helpers::loads(it::<256>(&common, true));
+    super::helpers::loads(it::<264>(&common, false));
+    it::<264>(&common.without_path_check(), true).unwrap();
 }
 
 #[test]

@@ -9,6 +9,9 @@ use super::writer::{Ways, Writer, stack};
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::{Be, Cond, Function, IntoVal, Kind, Ptr, Val};
 
+const LARGE_IN_RECORD: &str = "Linux 6.1 takes no key or value from a ring record, and this one is too large for a copy on \
+    the stack: fill it in a per-CPU `Array` and `send` it from there; for later kernels only, build with `Target::without_path_check`";
+
 /// A type whose values the builder has handles for.
 #[diagnostic::on_unimplemented(
     message = "the builder has no handle for `{Self}`",
@@ -155,16 +158,24 @@ impl<'f> Writer<'f> {
         self.memory(&place, buffer)
     }
 
-    /// The target of a reference as a helper's argument. A key and a value have separate buffers.
+    /// Stack memory until the next call. A key and a value have separate buffers.
+    pub(super) fn call_buffer(&self, ty: Ty, is_value: bool) -> Memory {
+        stack(ty, self.body.key_buffer(ty.bytes() as u32, is_value))
+    }
+
+    /// The target of a reference as a map's key or value.
     pub(super) fn argument(&mut self, reference: &Value, is_value: bool) -> Option<Arg> {
-        let buffer =
-            |writer: &Self, ty: Ty| stack(ty, writer.body.key_buffer(ty.bytes() as u32, is_value));
+        let buffer = |writer: &Self, ty| writer.call_buffer(ty, is_value);
         let mut memory = self.readable(reference, buffer)?;
         // Linux 6.1 takes no key or value from a ring record.
-        if memory.kinds == Kinds::RECORD && memory.ty.bytes() <= MOST_BUFFERED_BYTES {
-            let copy = buffer(self, memory.ty);
-            self.copy(copy, memory)?;
-            memory = copy;
+        if memory.kinds == Kinds::RECORD {
+            if memory.ty.bytes() <= MOST_BUFFERED_BYTES {
+                let copy = buffer(self, memory.ty);
+                self.copy(copy, memory)?;
+                memory = copy;
+            } else if self.body.session.borrow().target.checks_paths {
+                return self.fail(LARGE_IN_RECORD);
+            }
         }
         Some(Arg::Address(memory.base, memory.offset))
     }

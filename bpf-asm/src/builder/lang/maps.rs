@@ -11,7 +11,7 @@ use super::value::{Chunk, Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::checks::{branch_if_null, non_null};
 use crate::builder::ir::{Arg, Base, Operand};
-use crate::builder::maps::lookup::{delete, update};
+use crate::builder::maps::lookup::update;
 use crate::builder::{
     Array, BPF_ANY, BPF_NOEXIST, CgroupArray, Hash, LpmKey, LpmTrie, RingBuf, Val,
 };
@@ -38,7 +38,9 @@ impl<T: Data> Events<T> {
     /// Copies a record into the ring. Gives false if there is no room.
     pub fn send(&self, _record: &T) -> Bpf<bool, impl Code + use<T>> {
         native!(|writer, ring, record| {
-            let (ring, record) = (writer.map(ring)?, writer.argument(record, true)?);
+            let ring = writer.map(ring)?;
+            let record = writer.readable(record, |writer, ty| writer.call_buffer(ty, true))?;
+            let record = Arg::Address(record.base, record.offset);
             let [bytes, flags] =
                 [size_of::<T>() as u64, 0].map(|it| Arg::Value(Operand::Const(it)));
             let result = writer
@@ -109,13 +111,8 @@ impl<K: Data, V: Data> Hash<K, V> {
                 writer.argument(key, false)?,
                 writer.argument(value, true)?,
             );
-            writer.succeeded(update(
-                writer.body,
-                map,
-                key,
-                value,
-                Operand::Const(BPF_ANY),
-            ))
+            let flags = Arg::Value(Operand::Const(BPF_ANY));
+            writer.changed(helper::MAP_UPDATE_ELEM, vec![map, key, value, flags])
         })
     }
 
@@ -123,7 +120,7 @@ impl<K: Data, V: Data> Hash<K, V> {
     pub fn remove(&self, _key: &K) -> Bpf<bool, impl Code + use<K, V>> {
         native!(|writer, map, key| {
             let (map, key) = (writer.map(map)?, writer.argument(key, false)?);
-            writer.succeeded(delete(writer.body, map, key))
+            writer.changed(helper::MAP_DELETE_ELEM, vec![map, key])
         })
     }
 }
@@ -193,6 +190,12 @@ impl Writer<'_> {
             Place::Fixed(Value::InnerMap(map)) => Some(Arg::Value(Operand::Reg(map))),
             _ => unreachable!("rustc calls this on maps only"),
         }
+    }
+
+    /// Whether a helper could change a map. Before Linux 6.4 only the lower 32 bits of its result count.
+    fn changed(&mut self, number: u32, arguments: Vec<Arg>) -> Option<Ways> {
+        let result = Operand::Reg(self.body.helper(number, arguments));
+        Lift::<bool>::lift(Val::<i32>::new(self.body, result).ge(0), self)
     }
 
     fn look_up(&mut self, map: &Value, key: &Value, ty: Ty) -> Option<Ways> {
