@@ -69,6 +69,30 @@ fn messages_are_formatted_in_user_space() {
 }
 
 #[test]
+fn slices_of_a_header_and_of_the_packet_are_logged_from_their_starts() {
+    #[program(Tc, otherwise = TC_ACT_SHOT)]
+    fn it(ctx: &Ctx<Tc>) -> u32 {
+        let [start, len] = *ctx.packet::<[u8; 2]>(0)?;
+        let (start, len) = (usize::from(start), usize::from(len));
+        let header = ctx.packet::<[u8; 8]>(4)?;
+        info!(
+            "{:?} {:?}",
+            header[start..][..len],
+            ctx.bytes()[start..][..len]
+        );
+        TC_ACT_OK
+    }
+    let harness = Harness::new([it().unwrap()]).unwrap();
+    let mut reader = LogReader::open(&harness).unwrap();
+    for (extent, text) in [([3, 2], "[7, 8] [3, 4]"), ([8, 0], "[] []")] {
+        let packet: Vec<u8> = extent.into_iter().chain(2..20).collect();
+        harness.tc("it", packet).unwrap();
+        assert_eq!(reader.receive().unwrap().unwrap().text, text);
+    }
+    super::helpers::loads(it());
+}
+
+#[test]
 fn the_logger_gets_the_enabled_levels_with_their_place() {
     struct Lines(Mutex<Vec<u32>>);
     impl log::Log for Lines {

@@ -71,6 +71,22 @@ fn options(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
     1
 }
 
+/// Each exit of the inner loop has checked another length of the packet, which also holds for `first`.
+#[program(Xdp, otherwise = 0, target = target)]
+fn texts(ctx: &Ctx<Xdp>, target: &Target, bound: usize, hides: bool) -> u32 {
+    let (first, mut sum) = (ctx.packet::<u8>(0)?, 0);
+    for at in 0..bound {
+        let start = if hides { black_box(at) } else { at };
+        for byte in ctx.bytes()[start..].iter().take(128) {
+            if *byte == 0 {
+                break;
+            }
+            sum += u32::from(*byte);
+        }
+    }
+    sum + u32::from(*first)
+}
+
 /// Joins buffers of any length, with the builder. Its warning counts as an error here.
 fn iovecs(target: &Target, bound: usize, hides: bool) -> Result<Program, BuildError> {
     let program = program_for(target, RawTracepoint("sched_switch"), "iovecs", |f| {
@@ -106,10 +122,11 @@ fn iovecs(target: &Target, bound: usize, hides: bool) -> Result<Program, BuildEr
 }
 
 /// Each with a bound that Linux 6.1 accepts, and one that it accepts only with the remedy.
-const SHAPES: [(Shape, [usize; 2]); 4] = [
+const SHAPES: [(Shape, [usize; 2]); 5] = [
     (host_header, [64, 507]),
     (two_passes, [100, 1000]),
     (options, [6, 20]),
+    (texts, [1, 16]),
     (iovecs, [8, 256]),
 ];
 
@@ -159,6 +176,20 @@ fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
             }
         }
     }
+}
+
+#[test]
+fn slices_that_a_loop_logs_leave_one_path() {
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let (first, bytes) = (ctx.packet::<u8>(0)?, &*ctx.bytes());
+        for at in 0..64 {
+            let part = &bytes[8 * at..][..usize::from(bytes[at] & 15)];
+            info!("{bytes} {part}");
+        }
+        u32::from(*first)
+    }
+    super::helpers::loads(it());
 }
 
 #[test]

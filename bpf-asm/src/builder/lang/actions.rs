@@ -4,7 +4,7 @@ use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::hooks::Ctx;
 use super::invocations::Gives::{Integer, Natural, Success, SuccessUnlessEmpty};
-use super::invocations::Pass::{Constant, Context, Input, Number, Output};
+use super::invocations::Pass::{AnyInput, Constant, Context, Input, Number, Output};
 use super::invocations::helpers;
 use super::types::{Be16, Data, Typed};
 use crate::builder::{Kind, SockOps, Tc, Xdp};
@@ -29,7 +29,7 @@ helpers! {
     /// Takes the bytes `from` out of a ones' complement sum, and adds the bytes `to`. Both lengths have to be multiples
     /// of 4, and at most 512 together. [`csum_fold`] makes a checksum of the result.
     fn csum_diff[] use[](from: &[u8], to: &[u8], sum: u32) -> u32
-        = helper::CSUM_DIFF, [Input(from), Input(to), Number(sum)] => Integer(u32::TY);
+        = helper::CSUM_DIFF, [AnyInput(from), AnyInput(to), Number(sum)] => Integer(u32::TY);
     /// Fills a slice from the kernel's memory. Gives false, and zeros, if that can't be read.
     fn read_kernel_slice[] use[](into: &mut [u8], address: u64) -> bool
         = helper::PROBE_READ_KERNEL, [Output(into), Number(address)] => Success;

@@ -131,6 +131,10 @@ impl Writer<'_> {
         if forgets && memory.kinds.has(Kinds::OWN) {
             index = self.shown(self.enumerated(index, body.max(last))?, last)?;
         }
+        if memory.kinds == Kinds::UNCHECKED {
+            // A start that is kept learns from each check, and the verifier then tells the paths apart by it.
+            memory.base = Base::Reg(self.packet_ends()?.data);
+        }
         if let Operand::Const(index) = index {
             memory = memory.part(ty, index as usize * stride);
         } else {

@@ -1,6 +1,7 @@
 //! Calls of helpers, from a description of their arguments and their result.
 
 use super::bridge::Lift;
+use super::references::Kinds;
 use super::value::{IntTy, Place, Slice, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::Val;
@@ -19,6 +20,8 @@ pub(super) enum Pass<'v> {
     /// The address and the size of memory that the helper reads, and of memory that it writes.
     Input(&'v Value),
     Output(&'v Value),
+    /// An input of a helper that also reads the packet, and takes null for no bytes.
+    AnyInput(&'v Value),
     /// A kernel object. If it is null, the call fails.
     Object(&'v Value),
 }
@@ -102,6 +105,20 @@ impl Writer<'_> {
                     let empty = needs_bytes.then_some(&mut *skipped);
                     let (address, bytes) =
                         self.sized(memory, matches!(pass, Pass::Output(_)), empty)?;
+                    arguments.push(address);
+                    Arg::Value(bytes)
+                }
+                Pass::AnyInput(memory) => {
+                    let (address, bytes) = match self.referent(Place::Fixed(memory.clone()))? {
+                        place if place.len() == Some(Operand::Const(0)) => {
+                            (Arg::Value(Operand::Const(0)), Operand::Const(0))
+                        }
+                        Place::Memory(memory) if memory.kinds == Kinds::PACKET => (
+                            Arg::Address(memory.base, memory.offset),
+                            Operand::Const(memory.ty.bytes() as u64),
+                        ),
+                        _ => self.sized(memory, false, None)?,
+                    };
                     arguments.push(address);
                     Arg::Value(bytes)
                 }

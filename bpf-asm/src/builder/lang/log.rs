@@ -133,7 +133,7 @@ impl Writer<'_> {
         )?;
         if kind == BYTES && room > 0 {
             let content = self.subslice(&Place::Memory(to), Operand::Const(8), len)?;
-            self.copy_slice(&content, field, &mut Vec::new())?;
+            self.copy_without_loop(content, field)?;
         }
         Some(())
     }

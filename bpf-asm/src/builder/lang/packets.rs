@@ -4,17 +4,20 @@ use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::copies::Region;
 use super::hooks::Ctx;
+use super::invocations::{Gives, Pass};
 use super::references::Kinds;
 use super::reloads::Point;
 use super::tree::Method;
 use super::types::Data;
-use super::value::{Memory, Place, Slice, Ty, Value};
+use super::value::{IntTy, Memory, Place, Slice, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::ir::{Base, Op, Operand, Reg};
 use crate::builder::{
     CgroupSkb, Function, Packet, Packets, SkMsg, SkReuseport, SkSkb, SocketFilter, Tc, Xdp,
 };
+use crate::helper;
 use crate::hook::ProgramType;
+use crate::insn::AluOp;
 
 /// The registers with the packet's start and end, and the place in a block where they were loaded.
 #[derive(Clone, Copy)]
@@ -117,6 +120,35 @@ impl<'f> Writer<'f> {
             return self.fail("this hook can only read the packet: change a copy, or use `Tc`");
         }
         Some(())
+    }
+
+    /// Copies bytes to own memory of the same length, by a helper if they are a slice of the packet. After a loop over
+    /// those, Linux 6.1 would follow the rest of the program again for many lengths.
+    pub(super) fn copy_without_loop(&mut self, to: Place, from: &Place) -> Option<()> {
+        let (body, kind) = (self.body, self.body.session.borrow().kind);
+        let loader = match kind.map(|kind| kind.hook().program_type) {
+            Some(ProgramType::Xdp) => Some(helper::XDP_LOAD_BYTES),
+            Some(ProgramType::CgroupSkb | ProgramType::SchedCls) => Some(helper::SKB_LOAD_BYTES),
+            _ => None,
+        };
+        let (loader, Slice { memory, start, .. }) = match (loader, from) {
+            (Some(loader), Place::Fixed(Value::Slice(slice)))
+                if [Kinds::PACKET, Kinds::UNCHECKED].contains(&slice.memory.kinds) =>
+            {
+                (loader, *slice)
+            }
+            _ => return self.copy_slice(&to, from, &mut Vec::new()),
+        };
+        let mut offset = start;
+        if memory.kinds == Kinds::PACKET {
+            let array = Operand::Reg(body.address(memory.base, memory.offset));
+            let data = Operand::Reg(self.packet_ends()?.data);
+            offset = self.apply(AluOp::Add, self.apply(AluOp::Sub, array, data), start);
+        }
+        let (offset, to) = (Value::Int(IntTy::U64.with(offset)), Value::reference(to));
+        let passes = [Pass::Context, Pass::Number(&offset), Pass::Output(&to)];
+        let ways = self.invoke(loader, &passes, Gives::SuccessUnlessEmpty)?;
+        self.go_on(&ways)
     }
 
     fn packet_slice(&mut self, packet: &Packet<'f>) -> Option<Ways> {
