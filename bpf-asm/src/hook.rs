@@ -20,6 +20,7 @@ pub(crate) mod registers {
     pub(crate) const INSTRUCTION: i32 = 128;
     pub(crate) const STACK: i32 = 152;
     /// Bytes of the struct.
+    #[cfg_attr(feature = "lean", allow(dead_code))]
     pub(crate) const BYTES: usize = 168;
 }
 
@@ -35,6 +36,7 @@ pub(crate) mod registers {
     pub(crate) const INSTRUCTION: i32 = 256;
     pub(crate) const STACK: i32 = 248;
     /// Bytes of the struct.
+    #[cfg_attr(feature = "lean", allow(dead_code))]
     pub(crate) const BYTES: usize = 272;
 }
 

@@ -49,7 +49,7 @@ pub use crate::builder::lang::actions::{
 };
 pub use crate::builder::lang::callee::{Bpf, Code};
 pub use crate::builder::lang::flow::{black_box, cold_path, exit, reserve_stack};
-pub use crate::builder::lang::globals::{Global, Variable};
+pub use crate::builder::lang::globals::Global;
 pub use crate::builder::lang::helpers::{
     Atomic, address, atomic_add, atomic_compare_exchange, atomic_exchange, atomic_fetch_add,
     atomic_fetch_and, atomic_fetch_or, atomic_fetch_xor, cpu, current_cgroup, current_group,
@@ -59,9 +59,11 @@ pub use crate::builder::lang::helpers::{
 };
 pub use crate::builder::lang::hooks::{Ctx, Verdict};
 pub use crate::builder::lang::kfuncs::KernelFunction;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub use crate::builder::lang::log_reader::{LogReader, LogRecord};
 pub use crate::builder::lang::maps::Events;
-pub use crate::builder::lang::open::{AccessError, EventReader, Maps, Prefixes, Table};
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
+pub use crate::builder::lang::open::{AccessError, EventReader, Maps, Prefixes, Table, Variable};
 pub use crate::builder::lang::parts::{
     bytes_of, bytes_of_mut, part, part_mut, reborrow_from_map, split_as, split_as_mut,
 };

@@ -49,11 +49,14 @@ pub mod btf;
 pub mod builder;
 pub mod code;
 pub mod disasm;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub mod engine;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub mod harness;
 pub mod helper;
 pub mod hook;
 pub mod insn;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub mod interpreter;
 #[cfg(feature = "lang")]
 pub mod lang;

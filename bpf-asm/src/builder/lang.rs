@@ -23,11 +23,13 @@ mod invocations;
 mod iterators;
 pub(crate) mod kfuncs;
 pub(crate) mod log;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub(crate) mod log_reader;
 mod loops;
 pub(crate) mod maps;
 mod methods;
 mod numbers;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub(crate) mod open;
 mod packets;
 pub(crate) mod parts;

@@ -1,12 +1,11 @@
 //! Global variables that programs and user space share.
 
 use super::callee::{Bpf, Code, native};
-use super::open::{AccessError, Maps, Table};
 use super::types::{Data, Typed};
 use super::value::{Place, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::{Constant, Shaped};
-use crate::program::{DATA, MapDef, MapType, RODATA};
+use crate::program::{DATA, RODATA};
 
 /// A global variable. It has a section of its own, `.data.NAME`, so user space can write it while programs change others.
 #[derive(Clone, Copy, Debug)]
@@ -14,10 +13,6 @@ pub struct Global<T> {
     name: &'static str,
     value: Option<T>,
 }
-
-/// A [`Global`] in user space.
-#[derive(Debug)]
-pub struct Variable<T>(Table<u32, T>);
 
 impl<T: Data> Global<T> {
     /// A variable with its first value.
@@ -39,40 +34,8 @@ impl<T: Data> Global<T> {
         native!(|writer, global| writer.variable_of(global, T::TY))
     }
 
-    /// Opens it in user space.
-    ///
-    /// # Errors
-    /// No loaded program uses a variable with this name and size.
-    pub fn open(&self, maps: &impl Maps) -> Result<Variable<T>, AccessError> {
-        let def = MapDef::new(
-            self.section(),
-            MapType::Array,
-            [4, size_of::<T>() as u32],
-            1,
-        );
-        Table::new(maps, def).map(Variable)
-    }
-
-    fn section(&self) -> String {
+    pub(super) fn section(&self) -> String {
         format!("{DATA}.{}", self.name)
-    }
-}
-
-impl<T: Data> Variable<T> {
-    /// Its present value.
-    ///
-    /// # Errors
-    /// The kernel refuses.
-    pub fn get(&self) -> Result<T, AccessError> {
-        Ok(self.0.get(&0)?.unwrap_or_else(T::zeroed))
-    }
-
-    /// Changes it. A program that runs meanwhile may see a part of the change.
-    ///
-    /// # Errors
-    /// The kernel refuses.
-    pub fn set(&mut self, value: &T) -> Result<(), AccessError> {
-        self.0.insert(&0, value)
     }
 }
 

@@ -6,6 +6,7 @@ mod aya;
 use std::error::Error;
 use std::marker::PhantomData;
 
+use super::globals::Global;
 use super::maps::Events;
 use super::types::Data;
 use crate::builder::{Array, Hash, LpmTrie};
@@ -119,7 +120,7 @@ impl<V: Data> Array<V> {
 }
 
 impl<K: Data, V: Data> Table<K, V> {
-    pub(super) fn new(maps: &impl Maps, def: MapDef) -> Result<Table<K, V>, AccessError> {
+    fn new(maps: &impl Maps, def: MapDef) -> Result<Table<K, V>, AccessError> {
         Ok(Table {
             backend: open(maps, &def)?,
             def,
@@ -223,6 +224,44 @@ impl<K: Data, V: Data> Table<K, V> {
     pub fn entries(&self) -> Result<Vec<(K, V)>, AccessError> {
         let entry = |key| self.get(&key).transpose().map(|value| Ok((key, value?)));
         self.keys()?.into_iter().filter_map(entry).collect()
+    }
+}
+
+/// A [`Global`] in user space.
+#[derive(Debug)]
+pub struct Variable<T>(Table<u32, T>);
+
+impl<T: Data> Global<T> {
+    /// Opens it in user space.
+    ///
+    /// # Errors
+    /// No loaded program uses a variable with this name and size.
+    pub fn open(&self, maps: &impl Maps) -> Result<Variable<T>, AccessError> {
+        let def = MapDef::new(
+            self.section(),
+            MapType::Array,
+            [4, size_of::<T>() as u32],
+            1,
+        );
+        Table::new(maps, def).map(Variable)
+    }
+}
+
+impl<T: Data> Variable<T> {
+    /// Its present value.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn get(&self) -> Result<T, AccessError> {
+        Ok(self.0.get(&0)?.unwrap_or_else(T::zeroed))
+    }
+
+    /// Changes it. A program that runs meanwhile may see a part of the change.
+    ///
+    /// # Errors
+    /// The kernel refuses.
+    pub fn set(&mut self, value: &T) -> Result<(), AccessError> {
+        self.0.insert(&0, value)
     }
 }
 
