@@ -1,25 +1,26 @@
 //! Prints the costs of the examples and of clang's programs with the same logic: `cargo run
 //! --profile dist -p bpf-asm --example against_clang`. It needs clang, and root to load programs.
 
-#![allow(clippy::duplicate_mod)] // each example brings its headers
-
 #[path = "../tests/clang/compare.rs"]
 mod compare;
 #[path = "../tests/clang/compiler.rs"]
 mod compiler;
-#[path = "echo.rs"]
+#[path = "tools/echo.rs"]
 mod echo;
+#[path = "tools/firewall.rs"]
+mod firewall;
 #[path = "../tests/examples/frames.rs"]
 mod frames;
-#[path = "load_balancer.rs"]
+#[allow(dead_code)] // other tools need the rest
+#[path = "tools/headers.rs"]
+mod headers;
+#[path = "tools/load_balancer.rs"]
 mod load_balancer;
-#[path = "lpm_firewall.rs"]
-mod lpm_firewall;
-#[path = "packet_counter.rs"]
+#[path = "tools/packet_counter.rs"]
 mod packet_counter;
 #[path = "../tests/clang/pairs.rs"]
 mod pairs;
-#[path = "syn_flood.rs"]
+#[path = "tools/syn_flood.rs"]
 mod syn_flood;
 
 /// The packets of one measurement. The kernel reports their mean time.
@@ -33,7 +34,7 @@ fn main() {
     let columns = ["instructions", "machine code", "time per packet"];
     println!(
         "{:16} {:>22} {:>22} {:>24}",
-        "builder / clang", columns[0], columns[1], columns[2]
+        "bpf-asm / clang", columns[0], columns[1], columns[2]
     );
     for pair in pairs::pairs() {
         let (name, ours, theirs) = pair.compare(&frames::mixed(), REPEAT);

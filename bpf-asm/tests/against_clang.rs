@@ -1,4 +1,4 @@
-//! The builder's programs give the same results as clang's, with few more instructions. The test
+//! The examples give the same results as clang's, with few more instructions. The test
 //! needs clang and root, and prints a notice without them.
 
 #[path = "clang/compare.rs"]
@@ -11,7 +11,7 @@ mod pairs;
 use electrode_testkit::{require, require_root};
 
 use crate::examples::frames;
-use crate::programs::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
+use crate::tools::{echo, firewall, load_balancer, packet_counter, syn_flood};
 
 /// The highest number of instructions in percent of clang's.
 const MOST_INSTRUCTIONS: u32 = 110;
@@ -21,14 +21,7 @@ fn programs_answer_as_clang_s_do_in_at_most_a_tenth_more_instructions() {
     if !require(compiler::has_clang(), "no clang for BPF") || !require_root() {
         return;
     }
-    let in_rust = pairs::pairs().into_iter().filter_map(|pair| {
-        let name = pair.program.main.name.trim_start_matches("lpm_");
-        let program = crate::tools::programs(name).ok()?.pop()?;
-        Some(compare::Pair { program, ..pair })
-    });
-    let in_rust: Vec<_> = in_rust.collect();
-    assert_eq!(in_rust.len(), 4);
-    for pair in pairs::pairs().into_iter().chain(in_rust) {
+    for pair in pairs::pairs() {
         let (name, ours, theirs) = pair.compare(&frames::mixed(), 1);
         println!(
             "{name}: {} instructions, clang's {}",

@@ -7,7 +7,7 @@ mod checks;
 
 use electrode_testkit::require_root;
 
-use crate::programs::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
+use crate::tools::{echo, firewall, load_balancer, packet_counter, syn_flood};
 
 #[test]
 fn an_example_without_any_of_its_checks_is_refused() {
@@ -15,11 +15,11 @@ fn an_example_without_any_of_its_checks_is_refused() {
         return;
     }
     let programs = [
-        echo::program(),
-        load_balancer::program(),
-        lpm_firewall::program(),
-        packet_counter::program(),
-        syn_flood::program(),
+        echo::echo(),
+        load_balancer::load_balancer(),
+        firewall::lpm_firewall(),
+        packet_counter::packet_counter(),
+        syn_flood::syn_flood(),
     ];
     let (mut ends, mut nulls) = (0, 0);
     for program in programs {

@@ -21,19 +21,22 @@ use electrode_testkit::require_root;
 
 use crate::examples::frames::mixed;
 use crate::features::kernel::Running;
-use crate::programs;
+use crate::tools;
 
 #[test]
 fn the_first_examples_do_what_today_s_do() {
     let pairs = [
-        [echo::program(), programs::echo::program()],
-        [load_balancer::program(), programs::load_balancer::program()],
-        [lpm_firewall::program(), programs::lpm_firewall::program()],
+        [echo::program(), tools::echo::echo()],
+        [
+            load_balancer::program(),
+            tools::load_balancer::load_balancer(),
+        ],
+        [lpm_firewall::program(), tools::firewall::lpm_firewall()],
         [
             packet_counter::program(),
-            programs::packet_counter::program(),
+            tools::packet_counter::packet_counter(),
         ],
-        [syn_flood::program(), programs::syn_flood::program()],
+        [syn_flood::program(), tools::syn_flood::syn_flood()],
     ];
     let is_root = require_root();
     for pair in pairs {

@@ -1,15 +1,19 @@
 //! An echo server (RFC 862) for UDP. Swapping addresses and ports changes no checksum.
 
-use super::headers::{Ethernet, Ports, UDP, ipv4};
+use super::headers::{Ethernet, IPV4, Ipv4, Ports, UDP};
 use bpf_asm::lang::*;
 
 #[program(Xdp, otherwise = XDP_PASS)]
 pub(crate) fn echo(ctx: &Ctx<Xdp>) -> u32 {
-    let ip = ipv4(ctx)?;
+    let link = ctx.packet::<Ethernet>(0)?;
+    if link.ethertype != IPV4 {
+        return XDP_PASS;
+    }
+    let ip = ctx.packet::<Ipv4>(14)?;
     if ip.version_length != 0x45 || ip.protocol != UDP {
         return XDP_PASS;
     }
-    let (udp, link) = (ctx.packet::<Ports>(34)?, ctx.packet::<Ethernet>(0)?);
+    let udp = ctx.packet::<Ports>(34)?;
     if udp.destination != 7 {
         return XDP_PASS;
     }

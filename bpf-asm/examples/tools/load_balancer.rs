@@ -3,7 +3,7 @@
 use super::headers::{Ethernet, IPV4, Ipv4, Ports, TCP, UDP, ipv4};
 use bpf_asm::lang::*;
 
-const SERVERS_EACH: u32 = 16;
+pub(crate) const SERVERS_EACH: u32 = 16;
 
 #[derive(Clone, Copy, Data)]
 #[repr(C)]
@@ -34,21 +34,22 @@ fn mixed(mut flow: u32) -> u32 {
 
 #[function]
 fn wrap(ctx: &Ctx<Xdp>, server: &Server, length: u16) -> Option<u32> {
-    let own_mac = ctx.packet::<Ethernet>(20)?.destination;
-    let (link, outer) = (ctx.packet::<Ethernet>(0)?, ctx.packet::<Ipv4>(14)?);
-    (link.destination, link.source) = (server.mac, own_mac);
-    link.ethertype.set(IPV4);
+    let frame = ctx.packet::<[u8; 34]>(0)?;
+    *part_mut(frame, 0) = Ethernet {
+        destination: server.mac,
+        source: part::<Ethernet, _>(frame, 20).destination,
+        ethertype: Be16::new(IPV4),
+    };
     let (source, destination) = (server.own_address, server.address);
-    let mut sum = u64::from(length.to_be()) + u64::from(source) + u64::from(destination) + 0x0485;
-    for shift in build_time!([32, 16, 16, 16]) {
-        sum = (sum & ((1 << shift) - 1)) + (sum >> shift);
-    }
-    *outer = Ipv4 {
+    let length = Be16::new(length + 20);
+    let sum = u64::from(length.get().to_be()) + u64::from(source) + u64::from(destination) + 0x0485;
+    let checksum = csum_fold(((sum & 0xffff) + (sum >> 16)) as u32);
+    *part_mut(frame, 14) = Ipv4 {
         version_length: 0x45,
-        length: Be16::new(length),
+        length,
         ttl: 64,
         protocol: 4,
-        checksum: !sum as u16,
+        checksum,
         source,
         destination,
         ..Ipv4::default()
@@ -64,7 +65,7 @@ pub(crate) fn load_balancer(ctx: &mut Ctx<Xdp>) -> u32 {
     }
     let ports = ctx.packet::<Ports>(34)?;
     let (address, port, protocol) = (ip.destination, ports.destination, ip.protocol.into());
-    let length = ip.length.get() + 20;
+    let length = ip.length.get();
     let flow = ip.source ^ u32::from(ports.source.get().to_be()) << 16;
     let service = SERVICES.get(&Service {
         address,

@@ -14,12 +14,12 @@ pub(crate) const COUNTS: Array<Count> = Array::per_cpu("counts", 256);
 
 #[program(Xdp, otherwise = XDP_PASS)]
 pub(crate) fn packet_counter(ctx: &Ctx<Xdp>) -> u32 {
-    let protocol = match ctx.packet::<Ethernet>(0)?.ethertype.get() {
-        IPV4 => ctx.packet::<Ipv4>(14)?.protocol,
-        _ => 0,
-    };
+    let (bytes, mut protocol) = (ctx.packet_len() as u64, 0);
+    if ctx.packet::<Ethernet>(0)?.ethertype == IPV4 {
+        protocol = ctx.packet::<Ipv4>(14)?.protocol;
+    }
     let count = COUNTS.get_mut(protocol.into())?;
     count.packets += 1;
-    count.bytes += ctx.packet_len() as u64;
+    count.bytes += bytes;
     XDP_PASS
 }

@@ -142,14 +142,19 @@ impl<'f> Function<'f, Iter> {
     /// the program again.
     #[track_caller]
     pub fn output<S>(self, data: impl InMemory<'f, S>) -> Val<'f, i64> {
+        let file = self.output_file();
+        let [data, len] = data.sized(self.body, Role::Value);
+        let arguments = vec![file, data, len];
+        let result = self.body.helper(helper::SEQ_WRITE, arguments);
+        Val::new(self.body, Operand::Reg(result))
+    }
+
+    #[track_caller]
+    pub(super) fn output_file(self) -> Arg {
         // The first field of `struct bpf_iter_meta` is the file.
         let meta = self.context_word_pointer(0);
         let file = self.body.load(Size::DW, Base::Reg(meta), 0);
         self.body.state.borrow_mut().regs[file as usize].pointer = true;
-        let [data, len] = data.sized(self.body, Role::Value);
-        let file = Arg::Value(Operand::Reg(file));
-        let arguments = vec![file, data, len];
-        let result = self.body.helper(helper::SEQ_WRITE, arguments);
-        Val::new(self.body, Operand::Reg(result))
+        Arg::Value(Operand::Reg(file))
     }
 }

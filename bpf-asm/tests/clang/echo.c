@@ -1,4 +1,4 @@
-/* The same as examples/echo.rs. */
+/* The same as examples/tools/echo.rs. */
 #include "bpf.h"
 
 struct addresses {

@@ -1,4 +1,4 @@
-/* The same as examples/load_balancer.rs. */
+/* The same as examples/tools/load_balancer.rs. */
 #include "bpf.h"
 
 #define SERVERS_EACH 16

@@ -1,4 +1,4 @@
-/* The same as examples/lpm_firewall.rs. */
+/* The same as examples/tools/firewall.rs. */
 #include "bpf.h"
 
 struct key {

@@ -1,4 +1,4 @@
-/* The same as examples/packet_counter.rs. */
+/* The same as examples/tools/packet_counter.rs. */
 #include "bpf.h"
 
 struct count {

@@ -5,7 +5,7 @@ use aya::maps::{Array, HashMap, LpmTrie, lpm_trie::Key};
 
 use super::compare::Pair;
 use super::frames::{Frame, TCP, UDP};
-use super::{echo, load_balancer, lpm_firewall, packet_counter, syn_flood};
+use super::{echo, firewall, load_balancer, packet_counter, syn_flood};
 
 /// All pairs, each with the frame that takes the longest path.
 pub(crate) fn pairs() -> Vec<Pair> {
@@ -16,19 +16,19 @@ pub(crate) fn pairs() -> Vec<Pair> {
     };
     vec![
         Pair {
-            program: packet_counter::program().unwrap(),
+            program: packet_counter::packet_counter().unwrap(),
             source: "packet_counter.c",
             fill: |_| (),
             frame: udp.bytes(),
         },
         Pair {
-            program: lpm_firewall::program().unwrap(),
+            program: firewall::lpm_firewall().unwrap(),
             source: "lpm_firewall.c",
             fill: block,
             frame: udp.bytes(),
         },
         Pair {
-            program: load_balancer::program().unwrap(),
+            program: load_balancer::load_balancer().unwrap(),
             source: "load_balancer.c",
             fill: serve,
             // Each run makes the packet longer until there is no room. So this measures the look-up
@@ -36,13 +36,13 @@ pub(crate) fn pairs() -> Vec<Pair> {
             frame: udp.bytes(),
         },
         Pair {
-            program: syn_flood::program().unwrap(),
+            program: syn_flood::syn_flood().unwrap(),
             source: "syn_flood.c",
             fill: |_| (),
             frame: syn.bytes(),
         },
         Pair {
-            program: echo::program().unwrap(),
+            program: echo::echo().unwrap(),
             source: "echo.c",
             fill: |_| (),
             frame: Frame {

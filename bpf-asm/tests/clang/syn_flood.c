@@ -1,4 +1,4 @@
-/* The same as examples/syn_flood.rs. */
+/* The same as examples/tools/syn_flood.rs. */
 #include "bpf.h"
 
 struct event {

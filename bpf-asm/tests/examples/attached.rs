@@ -24,22 +24,22 @@ use electrode_testkit::{require_root, skip};
 
 use crate::hooks::load::probed;
 use crate::loader::{BTF, load_object};
-use crate::programs::{
-    block_latency, connections, fingerprint, iotop, mallocs, profile, read_latency, replies,
-    socket_echo, tasks, tcp_lifetime,
+use crate::tools::{
+    connections, fingerprint, iotop, mallocs, profiler, programs, socket_echo, tasks, tcp_lifetime,
 };
 
 /// The program as aya loads it; None without root, or if the kernel was built without its hook.
 pub(crate) fn loaded(program: Program) -> Option<Ebpf> {
-    all_loaded([program])
+    all_loaded(vec![program])
 }
 
 /// The same for programs that share their maps.
-fn all_loaded<const N: usize>(programs: [Program; N]) -> Option<Ebpf> {
+fn all_loaded(programs: Vec<Program>) -> Option<Ebpf> {
     if !require_root() {
         return None;
     }
-    let target = probed(&programs.each_ref().map(|program| program.kind), None);
+    let kinds: Vec<_> = programs.iter().map(|program| program.kind).collect();
+    let target = probed(&kinds, None);
     let lacking = |program: &&Program| target.has_hook(program.kind) == Some(false);
     if let Some(program) = programs.iter().find(lacking) {
         let section = program.section();
@@ -54,7 +54,7 @@ fn all_loaded<const N: usize>(programs: [Program; N]) -> Option<Ebpf> {
 
 #[test]
 fn tasks_lists_this_process_with_its_parent_and_name() {
-    let Some(mut ebpf) = loaded(tasks::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(tasks::tasks().unwrap()) else {
         return;
     };
     let program: &mut Iter = ebpf.program_mut("tasks").unwrap().try_into().unwrap();
@@ -93,7 +93,7 @@ fn connections_reports_who_connects_to_what() {
     let group = Group(groups.join(name));
     std::fs::create_dir(&group.0).unwrap();
 
-    let Some(mut ebpf) = loaded(connections::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(connections::connect().unwrap()) else {
         return;
     };
     let program: &mut CgroupSockAddr = ebpf.program_mut("connect").unwrap().try_into().unwrap();
@@ -129,7 +129,7 @@ fn connections_reports_who_connects_to_what() {
 
 #[test]
 fn socket_echo_answers_while_its_process_sleeps() {
-    let Some(mut ebpf) = loaded(socket_echo::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(socket_echo::socket_echo().unwrap()) else {
         return;
     };
     let sockets: SockHash<_, u32> = ebpf.map("sockets").unwrap().try_into().unwrap();
@@ -158,7 +158,7 @@ fn socket_echo_answers_while_its_process_sleeps() {
 
 #[test]
 fn tcp_lifetime_reports_both_ends_of_a_connection() {
-    let Some(mut ebpf) = loaded(tcp_lifetime::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(tcp_lifetime::tcp_lifetime().unwrap()) else {
         return;
     };
     let program = ebpf.program_mut("tcp_lifetime").unwrap();
@@ -193,23 +193,25 @@ fn tcp_lifetime_reports_both_ends_of_a_connection() {
 }
 
 #[test]
-fn profile_counts_where_this_process_computes() {
-    let Some(mut ebpf) = loaded(profile::program().unwrap()) else {
+fn profiler_counts_where_this_process_computes() {
+    let Some(mut ebpf) = loaded(profiler::profiler().unwrap()) else {
         return;
     };
-    let program: &mut PerfEvent = ebpf.program_mut("profile").unwrap().try_into().unwrap();
+    let program: &mut PerfEvent = ebpf.program_mut("profiler").unwrap().try_into().unwrap();
     program.load().unwrap();
     let clock = PerfEventConfig::Software(SoftwareEvent::CpuClock);
     let here = PerfEventScope::CallingProcess { cpu: None };
     program
         .attach(clock, here, SamplePolicy::Frequency(1000), false)
         .unwrap();
-    let samples: HashMap<_, [u32; 2], u64> = ebpf.map("samples").unwrap().try_into().unwrap();
+    let samples: HashMap<_, [u32; 6], u64> = ebpf.map("samples").unwrap().try_into().unwrap();
     let stacks = StackTraceMap::try_from(ebpf.map("stacks").unwrap()).unwrap();
     let begun = Instant::now();
     let found = loop {
-        let seen: Vec<([u32; 2], u64)> = samples.iter().map(Result::unwrap).collect();
-        let stack = seen.iter().find(|([_, stack], _)| stack.cast_signed() >= 0);
+        let seen: Vec<([u32; 6], u64)> = samples.iter().map(Result::unwrap).collect();
+        let stack = seen
+            .iter()
+            .find(|([.., stack], _)| stack.cast_signed() >= 0);
         if let Some(stack) = stack {
             break *stack;
         }
@@ -218,15 +220,16 @@ fn profile_counts_where_this_process_computes() {
             "no sample: {seen:?}"
         );
     };
-    let ([process, stack], count) = found;
-    assert_eq!(process, std::process::id());
+    let ([name, .., stack], count) = found;
+    let own = std::fs::read("/proc/thread-self/comm").unwrap();
+    assert_eq!(name.to_ne_bytes(), own[..4]);
     assert!(count > 0);
     assert!(!stacks.get(&stack, 0).unwrap().frames().is_empty());
 }
 
 #[test]
 fn read_latency_counts_reads() {
-    let Some(mut ebpf) = all_loaded(read_latency::programs().unwrap()) else {
+    let Some(mut ebpf) = all_loaded(programs("read_latency").unwrap()) else {
         return;
     };
     let begins: &mut FEntry = ebpf.program_mut("read_begins").unwrap().try_into().unwrap();
@@ -269,7 +272,7 @@ fn written_to_disk(bytes: usize) -> Option<()> {
 
 #[test]
 fn block_latency_counts_writes_to_the_disk() {
-    let Some(mut ebpf) = all_loaded(block_latency::programs().unwrap()) else {
+    let Some(mut ebpf) = all_loaded(programs("block_latency").unwrap()) else {
         return;
     };
     for (name, tracepoint) in [
@@ -297,7 +300,7 @@ mod exclusive {
 
     #[test]
     fn iotop_knows_how_much_this_process_wrote() {
-        let Some(mut ebpf) = loaded(iotop::program().unwrap()) else {
+        let Some(mut ebpf) = loaded(iotop::iotop().unwrap()) else {
             return;
         };
         let program: &mut BtfTracePoint = ebpf.program_mut("iotop").unwrap().try_into().unwrap();
@@ -326,7 +329,7 @@ mod exclusive {
 #[test]
 fn mallocs_counts_the_bytes_of_a_call_stack() {
     const BYTES: usize = 123_457;
-    let Some(mut ebpf) = loaded(mallocs::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(mallocs::mallocs().unwrap()) else {
         return;
     };
     let program: &mut UProbe = ebpf.program_mut("mallocs").unwrap().try_into().unwrap();
@@ -370,7 +373,7 @@ pub(crate) fn in_own_network(test: impl FnOnce() + Send) {
 
 #[test]
 fn fingerprint_recognises_this_kernel() {
-    let Some(mut ebpf) = loaded(fingerprint::program().unwrap()) else {
+    let Some(mut ebpf) = loaded(fingerprint::fingerprint().unwrap()) else {
         return;
     };
     in_own_network(|| {
@@ -388,7 +391,7 @@ fn fingerprint_recognises_this_kernel() {
 
 #[test]
 fn replies_guards_both_ways_of_an_interface() {
-    let Some(mut ebpf) = all_loaded(replies::programs().unwrap()) else {
+    let Some(mut ebpf) = all_loaded(programs("replies").unwrap()) else {
         return;
     };
     in_own_network(|| {

@@ -5,14 +5,14 @@ use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::EventInput;
 
 use crate::examples::frames::{Frame, TCP, UDP, question};
-use crate::programs::{
-    connections, dns_names, echo, fingerprint, knock, load_balancer, lpm_firewall, packet_counter,
-    read_latency, replies, syn_flood,
+use crate::tools::{
+    connections, dns_names, echo, fingerprint, firewall, knock, load_balancer, packet_counter,
+    programs, syn_flood,
 };
 
 #[test]
 fn packet_counter_counts_by_protocol() {
-    let harness = Harness::new([packet_counter::program().unwrap()]).unwrap();
+    let harness = Harness::new([packet_counter::packet_counter().unwrap()]).unwrap();
     for (protocol, times) in [(UDP, 3), (TCP, 2)] {
         for _ in 0..times {
             let frame = Frame::new(protocol, [10, 0, 0, 2]).bytes();
@@ -33,7 +33,7 @@ fn packet_counter_counts_by_protocol() {
 
 #[test]
 fn lpm_firewall_drops_what_lies_in_a_blocked_network_and_counts_it() {
-    let harness = Harness::new([lpm_firewall::program().unwrap()]).unwrap();
+    let harness = Harness::new([firewall::lpm_firewall().unwrap()]).unwrap();
     let blocked = harness.map("blocked").unwrap();
     let key = [24u32.to_ne_bytes(), [192, 0, 2, 0]].concat();
     blocked.update(&key, &0u64.to_ne_bytes()).unwrap();
@@ -61,7 +61,7 @@ pub(crate) fn server(number: u8) -> [u8; 16] {
 
 #[test]
 fn load_balancer_sends_each_flow_to_one_server_and_flows_to_all() {
-    let harness = Harness::new([load_balancer::program().unwrap()]).unwrap();
+    let harness = Harness::new([load_balancer::load_balancer().unwrap()]).unwrap();
     let services = harness.map("services").unwrap();
     services.update(&service(), &3u32.to_ne_bytes()).unwrap();
     let servers = harness.map("servers").unwrap();
@@ -110,7 +110,7 @@ fn load_balancer_sends_each_flow_to_one_server_and_flows_to_all() {
 
 #[test]
 fn syn_flood_reports_a_source_once_and_drops_it_from_then_on() {
-    let harness = Harness::new([syn_flood::program().unwrap()]).unwrap();
+    let harness = Harness::new([syn_flood::syn_flood().unwrap()]).unwrap();
     let syn = |source| Frame {
         flags: 0x02,
         ..Frame::new(TCP, source)
@@ -133,7 +133,7 @@ fn syn_flood_reports_a_source_once_and_drops_it_from_then_on() {
 
 #[test]
 fn knock_opens_the_door_after_three_knocks_in_order() {
-    let harness = Harness::new([knock::program().unwrap()]).unwrap();
+    let harness = Harness::new([knock::knock().unwrap()]).unwrap();
     let send = |protocol, source, port| {
         let frame = Frame {
             ports: [5000, port],
@@ -160,7 +160,7 @@ fn knock_opens_the_door_after_three_knocks_in_order() {
 
 #[test]
 fn echo_sends_a_datagram_back_where_it_came_from() {
-    let harness = Harness::new([echo::program().unwrap()]).unwrap();
+    let harness = Harness::new([echo::echo().unwrap()]).unwrap();
     let asked = Frame {
         ports: [5000, 7],
         ..Frame::new(UDP, [10, 0, 0, 2])
@@ -201,7 +201,7 @@ pub(crate) const LINUX: &[u8] = &[
 
 #[test]
 fn fingerprint_keeps_the_order_of_the_options() {
-    let harness = Harness::new([fingerprint::program().unwrap()]).unwrap();
+    let harness = Harness::new([fingerprint::fingerprint().unwrap()]).unwrap();
     let windows = [2, 4, 0x05, 0xb4, 1, 3, 3, 8, 1, 1, 4, 2];
     // An option without a length, one that ends behind the packet, and none.
     let broken: [&[u8]; 3] = [&[2, 0, 0, 0], &[1, 1, 1, 3], &[]];
@@ -240,7 +240,7 @@ fn fingerprint_keeps_the_order_of_the_options() {
 
 #[test]
 fn dns_names_are_counted_whatever_their_letters_capitals_and_ends() {
-    let harness = Harness::new([dns_names::program().unwrap()]).unwrap();
+    let harness = Harness::new([dns_names::dns_names().unwrap()]).unwrap();
     let long = [&[63][..], &[b'x'; 63], &[3], b"org", &[0]].concat();
     for labels in [
         &b"\x03www\x07example\x03org\0\0\x01\0\x01"[..],
@@ -273,7 +273,7 @@ fn dns_names_are_counted_whatever_their_letters_capitals_and_ends() {
 
 #[test]
 fn replies_lets_in_only_what_was_asked_for() {
-    let harness = Harness::new(replies::programs().unwrap()).unwrap();
+    let harness = Harness::new(programs("replies").unwrap()).unwrap();
     let question = Frame {
         ports: [5000, 53],
         ..Frame::new(UDP, [10, 0, 0, 2])
@@ -301,7 +301,7 @@ fn replies_lets_in_only_what_was_asked_for() {
 
 #[test]
 fn connections_reports_the_process_and_the_address() {
-    let harness = Harness::new([connections::program().unwrap()]).unwrap();
+    let harness = Harness::new([connections::connect().unwrap()]).unwrap();
     // `struct bpf_sock_addr`: the address is at 4, and the port at 24.
     let mut context = [0; 72];
     context[4..8].copy_from_slice(&[10, 0, 0, 2]);
@@ -318,7 +318,7 @@ fn connections_reports_the_process_and_the_address() {
 
 #[test]
 fn read_latency_counts_by_the_power_of_two() {
-    let harness = Harness::new(read_latency::programs().unwrap()).unwrap();
+    let harness = Harness::new(programs("read_latency").unwrap()).unwrap();
     let reads = harness.map("reads").unwrap();
     for (nanoseconds, bits) in [(0, 0), (1, 1), (2047, 11), (2048, 12), (u64::MAX >> 1, 63)] {
         for (program, time) in [("read_begins", 0), ("read_ends", nanoseconds)] {

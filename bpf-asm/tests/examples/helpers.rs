@@ -17,7 +17,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::examples::attached::{in_own_network, loaded};
 use crate::loader::BTF;
-use crate::programs::{execsnoop, open_files, syn_cookies};
+use crate::tools::{command_lines, open_files, syn_cookies};
 
 /// Only ends a test that has already failed.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,7 +48,7 @@ fn tcp_counter(name: &str) -> u64 {
 
 #[test]
 fn syn_cookies_connects_a_client_whose_syn_the_stack_never_sees() {
-    let Some(mut cookies) = loaded(syn_cookies::program().unwrap()) else {
+    let Some(mut cookies) = loaded(syn_cookies::syn_cookies().unwrap()) else {
         return;
     };
     // A veth device receives frames from XDP_TX only if it has a program too.
@@ -103,7 +103,7 @@ fn events_of(process: u32, ebpf: &mut Ebpf) -> Vec<Vec<u8>> {
 #[test]
 fn open_files_lists_the_file_behind_a_link() {
     let own = std::process::id();
-    let Some(mut ebpf) = loaded(open_files::program(Some(own)).unwrap()) else {
+    let Some(mut ebpf) = loaded(open_files::open_files(Some(own)).unwrap()) else {
         return;
     };
     let directory = tempfile::tempdir().unwrap();
@@ -129,11 +129,16 @@ fn open_files_lists_the_file_behind_a_link() {
 }
 
 #[test]
-fn execsnoop_s_events_are_as_long_as_their_text() {
-    let Some(mut ebpf) = loaded(execsnoop::program(Some(std::process::id())).unwrap()) else {
+fn events_of_command_lines_are_as_long_as_their_text() {
+    let Some(mut ebpf) = loaded(command_lines::command_lines(Some(std::process::id())).unwrap())
+    else {
         return;
     };
-    let program: &mut RawTracePoint = ebpf.program_mut("execsnoop").unwrap().try_into().unwrap();
+    let program: &mut RawTracePoint = ebpf
+        .program_mut("command_lines")
+        .unwrap()
+        .try_into()
+        .unwrap();
     program.load().unwrap();
     program.attach("sched_process_exec").unwrap();
     let parent = std::fs::read_to_string("/proc/thread-self/comm").unwrap();

@@ -10,8 +10,8 @@ use electrode_testkit::require_root;
 use crate::examples::frames::mixed;
 use crate::examples::harness::{server, service};
 use crate::loader::load_object;
-use crate::programs::{
-    dns_names, echo, fingerprint, knock, load_balancer, lpm_firewall, packet_counter, syn_flood,
+use crate::tools::{
+    dns_names, echo, fingerprint, firewall, knock, load_balancer, packet_counter, syn_flood,
 };
 
 /// The content of a map: its name and its entries.
@@ -78,14 +78,14 @@ fn put(map: &mut aya::maps::Map, key: &[u8], value: &[u8]) {
 
 #[test]
 fn packet_counter_answers_as_on_the_harness() {
-    agrees(packet_counter::program().unwrap(), &[]);
+    agrees(packet_counter::packet_counter().unwrap(), &[]);
 }
 
 #[test]
 fn lpm_firewall_answers_as_on_the_harness() {
     let key = [24u32.to_ne_bytes(), [192, 0, 2, 0]].concat();
     let entries = vec![(key, vec![0; 8])];
-    agrees(lpm_firewall::program().unwrap(), &[("blocked", entries)]);
+    agrees(firewall::lpm_firewall().unwrap(), &[("blocked", entries)]);
 }
 
 #[test]
@@ -96,30 +96,30 @@ fn load_balancer_answers_as_on_the_harness() {
         (index.to_ne_bytes().to_vec(), server(number).to_vec())
     });
     let entries = [("services", services), ("servers", servers.collect())];
-    agrees(load_balancer::program().unwrap(), &entries);
+    agrees(load_balancer::load_balancer().unwrap(), &entries);
 }
 
 #[test]
 fn syn_flood_answers_as_on_the_harness() {
-    agrees(syn_flood::program().unwrap(), &[]);
+    agrees(syn_flood::syn_flood().unwrap(), &[]);
 }
 
 #[test]
 fn knock_answers_as_on_the_harness() {
-    agrees(knock::program().unwrap(), &[]);
+    agrees(knock::knock().unwrap(), &[]);
 }
 
 #[test]
 fn echo_answers_as_on_the_harness() {
-    agrees(echo::program().unwrap(), &[]);
+    agrees(echo::echo().unwrap(), &[]);
 }
 
 #[test]
 fn fingerprint_answers_as_on_the_harness() {
-    agrees(fingerprint::program().unwrap(), &[]);
+    agrees(fingerprint::fingerprint().unwrap(), &[]);
 }
 
 #[test]
 fn dns_names_answers_as_on_the_harness() {
-    agrees(dns_names::program().unwrap(), &[]);
+    agrees(dns_names::dns_names().unwrap(), &[]);
 }

@@ -7,7 +7,7 @@ use bpf_asm::interpreter::EventInput;
 use bpf_asm::lang::*;
 
 use super::helpers::loads;
-use crate::tools::{drops, port_forward, profiler, server_names, sslsniff};
+use crate::tools::{drops, port_forward, server_names, sslsniff};
 
 fn frame(protocol: u8, segment: &[u8]) -> Vec<u8> {
     let mut frame = [&[0; 34], segment].concat();
@@ -137,9 +137,4 @@ fn drops_counts_a_datagram_that_a_socket_refuses() {
             .iter()
             .any(|cause| cause.stack != u32::MAX)
     }));
-}
-
-#[test]
-fn the_profiler_loads() {
-    loads(profiler::profiler());
 }

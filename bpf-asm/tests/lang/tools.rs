@@ -14,11 +14,9 @@ use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use electrode_testkit::{require_root, skip};
 
-use crate::examples::frames::{Frame, UDP, mixed};
-use crate::examples::harness::{server, service};
+use crate::examples::frames::{Frame, UDP};
 use crate::hooks::load::{load, probed};
 use crate::loader::{BTF, has_btf, load_object};
-use crate::programs as with_builder;
 use crate::tools::{execsnoop, filetop, opensnoop, programs, rate_limiter, runqlat, tcpconnect};
 
 /// Whether the kernel has the hook of these programs, and root may use it.
@@ -59,44 +57,6 @@ pub(super) fn attached(tool: &str) -> Option<Ebpf> {
         }
     }
     Some(ebpf)
-}
-
-#[test]
-fn the_packet_tools_do_what_their_twins_for_the_builder_do() {
-    let twins = [
-        ("echo", with_builder::echo::program()),
-        ("firewall", with_builder::lpm_firewall::program()),
-        ("load_balancer", with_builder::load_balancer::program()),
-        ("packet_counter", with_builder::packet_counter::program()),
-    ];
-    for (tool, twin) in twins {
-        let program = programs(tool).unwrap().remove(0);
-        let name = program.main.name.clone();
-        super::run(program.clone(), &[&[0; 60]]);
-        let [ours, theirs] = [program, twin.unwrap()].map(|program| {
-            let harness = Harness::new([program]).unwrap();
-            let fill = |map, key: &[u8], value: &[u8]| {
-                harness.map(map).map(|map| map.update(key, value).unwrap())
-            };
-            let _ = fill("blocked", &[24, 0, 0, 0, 192, 0, 2, 0], &[0; 8]);
-            let _ = fill("services", &service(), &[3, 0, 0, 0]);
-            for number in 0..16 {
-                let _ = fill("servers", &[48 + number, 0, 0, 0], &server(number));
-            }
-            let outcomes = mixed()
-                .into_iter()
-                .map(|frame| harness.xdp(&name, frame).unwrap());
-            let outcomes: Vec<_> = outcomes.map(|it| (it.verdict, it.packet)).collect();
-            let maps: Vec<_> = harness
-                .machine()
-                .maps()
-                .iter()
-                .map(|map| map.entries())
-                .collect();
-            (outcomes, maps)
-        });
-        assert!(ours == theirs, "{tool}");
-    }
 }
 
 #[test]

@@ -6,11 +6,12 @@ use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, Written, native};
 use super::copies::Region;
 use super::foreign::Origin;
+use super::invocations::Gives;
 use super::references::{Kinds, Learned};
 use super::types::{Be16, Be32, Data, Kernel, Typed};
 use super::value::{Memory, Place, Ty, Value};
 use super::writer::Writer;
-use crate::builder::ir::{Base, Operand};
+use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::{
     BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
     Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
@@ -195,6 +196,16 @@ impl Ctx<Iter> {
         native!(|writer, _, data| {
             let data = <&T>::lower(writer, data);
             writer.succeeded(Function::<Iter>::of(writer.body).output(data))
+        })
+    }
+
+    /// The same for bytes of any length.
+    pub fn output_slice(&self, _bytes: &[u8]) -> Bpf<bool, impl Code + use<>> {
+        native!(|writer, _, bytes| {
+            let (address, len) = writer.sized(bytes, false, None)?;
+            let file = Function::<Iter>::of(writer.body).output_file();
+            let arguments = vec![file, address, Arg::Value(len)];
+            writer.given(crate::helper::SEQ_WRITE, arguments, Gives::Success)
         })
     }
 }
