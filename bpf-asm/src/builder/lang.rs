@@ -23,11 +23,13 @@ mod invocations;
 mod iterators;
 pub(crate) mod kfuncs;
 pub(crate) mod log;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub(crate) mod log_reader;
 mod loops;
 pub(crate) mod maps;
 mod methods;
 mod numbers;
+#[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub(crate) mod open;
 mod packets;
 pub(crate) mod parts;
@@ -41,6 +43,7 @@ pub(crate) mod shadow;
 mod slices;
 pub(crate) mod special_maps;
 mod spills;
+mod sums;
 pub(crate) mod text;
 pub(crate) mod timers;
 mod tree;
