@@ -19,6 +19,7 @@ mod state;
 mod store;
 mod table;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("resync", store::resync::measure),
     ("sizes", sizes::measure),
     ("skewed", store::skewed::measure),
+    ("spec", store::spec::measure),
     ("state", state::measure),
     ("store", store::measure),
     ("suite", store::commands::measure_suite),
@@ -95,6 +97,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// keys: CPU time per command with 2 and 20 million keys, beside Valkey; it needs 18 GiB;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
 /// links: writes over narrow and long links, and how soon a backup that was away catches up;
+/// spec: Redis's public benchmark suites beside Valkey; it needs --suites, and memtier_benchmark in PATH;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
 #[derive(FromArgs, Debug)]
@@ -102,7 +105,7 @@ pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes and zones, 60 for overload and skewed, 1 for paper and requests,
+    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes, spec and zones, 60 for overload and skewed, 1 for paper and requests,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
@@ -125,6 +128,18 @@ pub(crate) struct Options {
     /// for `production` only this variant: plain, tls, five or slow-disks (repeatable)
     #[argh(option)]
     variant: Vec<String>,
+    /// spec: the folder test-suites of the PyPI package redis-benchmarks-specification
+    #[argh(option)]
+    suites: Option<PathBuf>,
+    /// spec: only the suites with this text in their names (repeatable)
+    #[argh(option)]
+    only: Vec<String>,
+    /// spec: a sample of one suite in so many (default 1)
+    #[argh(option, default = "NonZeroUsize::MIN")]
+    every: NonZeroUsize,
+    /// spec: the most keys of a suite (default 250000)
+    #[argh(option, default = "250_000")]
+    keys: u64,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND
     /// starts a shell there, such as `ssh root@a sh` (default: network namespaces on this machine)
     #[argh(option)]

@@ -17,6 +17,7 @@ pub(crate) mod reads;
 pub(crate) mod resync;
 mod servers;
 pub(crate) mod skewed;
+pub(crate) mod spec;
 pub(crate) mod zones;
 
 use anyhow::{Result, bail};

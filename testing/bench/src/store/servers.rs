@@ -49,6 +49,8 @@ pub(super) enum Setup {
     Ours,
     OursPlain,
     OursWithLeases,
+    /// With read leases, and with the default of `--accelerate`.
+    OursAsShipped,
     OursWithBackupLeases,
     OursOnDisk,
     OursEncrypted,
@@ -239,6 +241,7 @@ impl Servers {
         let (programs, flags): (_, &[&str]) = match setup {
             Setup::OursPlain => ("none", &[]),
             Setup::OursWithLeases => ("all", &["--read-leases"]),
+            Setup::OursAsShipped => ("auto", &["--read-leases"]),
             Setup::OursWithBackupLeases => ("all", &["--backup-leases"]),
             Setup::OursOnDisk => ("all", &["--durability", "disk"]),
             _ => ("all", &[]),

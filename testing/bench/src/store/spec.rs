@@ -1,0 +1,244 @@
+//! Redis's public benchmark suites, beside Valkey with two replicas and without WAIT. So the figures show what it costs
+//! to lose no write.
+
+mod suite;
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use electrode_load::median;
+
+use super::moving::Running;
+use super::servers::{Servers, Setup, cpu_time, peer_version};
+use crate::Options;
+use crate::network::Link;
+use crate::table::{Cell, Table};
+use suite::Suite;
+
+const MEMTIER: &str = "memtier_benchmark";
+
+/// How long a suite may take to load its data, and how much longer than planned to run.
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Below so many bytes of the peer's data, a ratio of resident memory is noise.
+const LEAST_DATA: u64 = 8 << 20;
+
+/// Servers that have a suite's data.
+struct Side {
+    servers: Servers,
+    primary: u32,
+    /// The primary's resident bytes for those data.
+    data_bytes: u64,
+    /// For each round, commands a second, and the primary's microseconds of CPU time for one.
+    rates: Vec<f64>,
+    costs: Vec<f64>,
+}
+
+/// Runs `memtier_benchmark`, and returns the commands that it has sent and their rate.
+fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Result<(f64, f64)> {
+    let directory = tempfile::tempdir()?;
+    let [json, log] = ["json", "log"].map(|name| directory.path().join(name));
+    let (mut command, output) = (servers.on_client(MEMTIER), File::create(&log)?);
+    command.args(arguments).arg("--json-out-file").arg(&json);
+    command.stdout(output.try_clone()?).stderr(output);
+    let (mut process, until) = (Running(command.spawn()?), Instant::now() + time + TIMEOUT);
+    while process.0.try_wait()?.is_none() {
+        ensure!(Instant::now() < until, "it takes too long");
+        thread::sleep(Duration::from_millis(10));
+    }
+    let [json, log] = [json, log].map(|file| fs::read(file).unwrap_or_default());
+    let [json, log] = [&json, &log].map(|bytes| String::from_utf8_lossy(bytes));
+    if let Some((_, error)) = log.split_once("error response: ") {
+        bail!("{}", error.lines().next().unwrap_or_default());
+    }
+    totals(&json).with_context(|| {
+        format!(
+            "no command was answered: {}",
+            log.lines().next().unwrap_or_default()
+        )
+    })
+}
+
+/// The file isn't always valid JSON, since it repeats the commands' arguments unquoted.
+fn totals(json: &str) -> Option<(f64, f64)> {
+    let (_, totals) = json.split_once("\"Totals\"")?;
+    let number = |name: &str| {
+        let (_, rest) = totals.split_once(&format!("\"{name}\":"))?;
+        rest.split([',', '}']).next()?.trim().parse::<f64>().ok()
+    };
+    Some((
+        number("Count").filter(|count| *count > 0.0)?,
+        number("Ops/sec")?,
+    ))
+}
+
+impl Side {
+    fn load(servers: Servers, suite: &Suite, keys: u64) -> Result<Side> {
+        let servers = servers.filled(0)?;
+        let (primary, empty) = (servers.process_ids()?[0], servers.resident_bytes()?[0]);
+        if let Some(arguments) = suite.preload(keys)? {
+            run_memtier(&servers, &arguments, Duration::ZERO)?;
+        }
+        let mut connection = servers.redis_connection()?;
+        connection.set_read_timeout(Some(TIMEOUT))?;
+        for words in suite.first_commands()? {
+            redis::Cmd::new().arg(words).exec(&mut connection)?;
+        }
+        // Buffers are freed meanwhile.
+        thread::sleep(Duration::from_secs(1));
+        Ok(Side {
+            data_bytes: servers.resident_bytes()?[0].saturating_sub(empty),
+            servers,
+            primary,
+            rates: Vec::new(),
+            costs: Vec::new(),
+        })
+    }
+
+    fn measure(&mut self, arguments: &[String], time: Duration) -> Result<()> {
+        let before = cpu_time(&[self.primary])?;
+        let (count, rate) = run_memtier(&self.servers, arguments, time)?;
+        let nanoseconds = cpu_time(&[self.primary])? - before;
+        self.costs.push(nanoseconds as f64 / 1000.0 / count);
+        self.rates.push(rate);
+        Ok(())
+    }
+}
+
+/// A suite's figures.
+struct Row {
+    name: String,
+    /// Our CPU time for a command and the peer's, in microseconds.
+    costs: [f64; 2],
+    /// Ours divided by the peer's: that time, the rate, and the memory.
+    ratios: [Option<f64>; 3],
+}
+
+fn measure_suite(options: &Options, name: &str, suite: &Suite) -> Result<Row> {
+    let ours = Servers::ours_on(Link::Veth, options, Setup::OursAsShipped)?;
+    let peer = Servers::peer_on(Link::Veth, Setup::Peer)?.with_context(peer_version)?;
+    let mut peer = Side::load(peer, suite, options.keys).context("the peer")?;
+    let mut ours = Side::load(ours, suite, options.keys).context("Electrode")?;
+    let time = options.seconds(2);
+    let arguments = suite.run(options.keys, time)?;
+    for _ in 0..options.rounds(3) {
+        peer.measure(&arguments, time).context("the peer")?;
+        ours.measure(&arguments, time).context("Electrode")?;
+    }
+    let ratio = |ours: &[f64], peer: &[f64]| {
+        Some(median(
+            ours.iter().zip(peer).map(|(ours, peer)| ours / peer),
+        ))
+    };
+    let memory = ours.data_bytes as f64 / peer.data_bytes as f64;
+    Ok(Row {
+        name: name.to_owned(),
+        ratios: [
+            ratio(&ours.costs, &peer.costs),
+            ratio(&ours.rates, &peer.rates),
+            (peer.data_bytes >= LEAST_DATA).then_some(memory),
+        ],
+        costs: [ours.costs, peer.costs].map(median),
+    })
+}
+
+impl Row {
+    fn cells(&self) -> Vec<Cell> {
+        let costs = self.costs.map(|cost| Cell::Number(cost, 1));
+        let cells = [Cell::text(&self.name)].into_iter().chain(costs);
+        cells.chain(self.ratios.map(ratio_cell)).collect()
+    }
+}
+
+fn ratio_cell(ratio: Option<f64>) -> Cell {
+    ratio.map_or(Cell::text(""), |ratio| Cell::Number(ratio, 2))
+}
+
+fn geometric_mean(ratios: impl Iterator<Item = f64>) -> Option<f64> {
+    let logarithms: Vec<_> = ratios.map(f64::ln).collect();
+    let sum: f64 = logarithms.iter().sum();
+    (!logarithms.is_empty()).then(|| (sum / logarithms.len() as f64).exp())
+}
+
+/// The chosen suites' names and files, in the order of the names.
+fn chosen(options: &Options, directory: &Path) -> Result<Vec<(String, PathBuf)>> {
+    let entries =
+        fs::read_dir(directory).with_context(|| format!("--suites {}", directory.display()))?;
+    let named = entries.flatten().filter_map(|entry| {
+        let file = entry.file_name().into_string().ok()?;
+        let name = file
+            .strip_prefix("memtier_benchmark-")?
+            .strip_suffix(".yml")?;
+        let is_named = options.only.iter().any(|part| name.contains(part));
+        (is_named || options.only.is_empty()).then(|| (name.to_owned(), entry.path()))
+    });
+    let mut all: Vec<_> = named.collect();
+    all.sort();
+    ensure!(
+        !all.is_empty(),
+        "--suites {}: it has no chosen file memtier_benchmark-*.yml",
+        directory.display()
+    );
+    Ok(all.into_iter().step_by(options.every.get()).collect())
+}
+
+pub(crate) fn measure(options: &Options) -> Result<Table> {
+    let directory = options.suites.as_deref().context(
+        "give --suites the folder test-suites of the PyPI package redis-benchmarks-specification",
+    )?;
+    let files = chosen(options, directory)?;
+    let version = Command::new(MEMTIER).arg("--version").output();
+    version.with_context(|| format!("this needs {MEMTIER} in PATH"))?;
+    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    for (name, file) in files {
+        match Suite::read(&file).and_then(|suite| measure_suite(options, &name, &suite)) {
+            Ok(row) => {
+                let cells: Vec<_> = row.cells().iter().map(Cell::to_string).collect();
+                eprintln!("{}", cells.join(" | "));
+                rows.push(row);
+            }
+            Err(error) => notes.push(format!("No result for {name}: {error:#}.")),
+        }
+    }
+    let mean = |column: usize| geometric_mean(rows.iter().filter_map(|row| row.ratios[column]));
+    let name = format!("geometric mean of {} suites", rows.len());
+    let start = [&name, "", ""].map(Cell::text).into_iter();
+    let means = start.chain([0, 1, 2].map(mean).map(ratio_cell)).collect();
+    Ok(Table {
+        setting: format!(
+            "At most {} keys, and one thread of {MEMTIER}; over veth, in memory mode with read leases; medians of {} rounds of {} s, in \
+             turn. The peer is {}, with two replicas and without WAIT.",
+            options.keys,
+            options.rounds(3),
+            options.seconds(2).as_secs(),
+            peer_version()
+        ),
+        columns: vec![
+            "suite",
+            "primary's CPU per command, µs",
+            "peer's",
+            "CPU ratio",
+            "rate ratio",
+            "memory ratio",
+        ],
+        rows: rows.iter().map(Row::cells).chain([means]).collect(),
+        notes,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_totals_are_found_behind_those_of_single_commands() {
+        let json =
+            "{\"Sets\":{\"Count\": 1},\"Totals\":{\n\t\"Count\": 20\n\t,\"Ops/sec\": 9.50\n}";
+        assert_eq!(totals(json), Some((20.0, 9.5)));
+        assert_eq!(totals(&json.replace("20", "0")), None);
+    }
+}

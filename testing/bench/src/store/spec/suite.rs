@@ -1,0 +1,225 @@
+//! A file of Redis's benchmark specification, scaled down to one machine.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use electrode_replica::available_memory;
+use serde::Deserialize;
+use serde_yaml_ng::Value;
+
+use super::MEMTIER;
+
+/// A primary and two replicas on each side.
+const COPIES: u64 = 6;
+
+/// The settings that only concern Redis's files.
+const IGNORED_SETTINGS: [&str; 3] = ["save", "appendonly", "rdbcompression"];
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Suite {
+    dbconfig: Database,
+    /// Suites with several kinds of clients have another key.
+    clientconfig: Option<Tool>,
+    #[serde(rename = "redis-topologies")]
+    topologies: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Database {
+    #[serde(default, rename = "configuration-parameters")]
+    settings: BTreeMap<String, Value>,
+    preload_tool: Option<Tool>,
+    /// Each is a line or a list of words.
+    #[serde(default)]
+    init_commands: Vec<Value>,
+    init_lua: Option<String>,
+    #[serde(default)]
+    resources: Value,
+}
+
+#[derive(Debug, Deserialize)]
+struct Tool {
+    tool: String,
+    arguments: String,
+}
+
+/// The arguments of `memtier_benchmark`.
+struct Arguments(Vec<String>);
+
+fn split(line: &str) -> Result<Vec<String>> {
+    shlex::split(line).context("a line has an open quote")
+}
+
+impl Arguments {
+    /// A tool's arguments for at most so many keys. A number of requests falls with the number of keys.
+    fn of(tool: &Tool, most_keys: u64) -> Result<Arguments> {
+        ensure!(tool.tool == MEMTIER, "it needs {}", tool.tool);
+        let words = split(&tool.arguments)?.into_iter().flat_map(|word| {
+            match word.split_once('=').filter(|_| word.starts_with("--")) {
+                Some((flag, value)) => vec![flag.to_owned(), value.to_owned()],
+                None => vec![word],
+            }
+        });
+        let mut arguments = Arguments(words.collect());
+        if let Some(keys) = arguments
+            .number("--key-maximum")
+            .filter(|keys| *keys > most_keys)
+        {
+            arguments.set(&["--key-maximum"], Some(most_keys.to_string()));
+            if let Some(requests) = arguments.number("-n") {
+                let scaled = (requests.saturating_mul(most_keys) / keys).max(1);
+                arguments.set(&["-n"], Some(scaled.to_string()));
+            }
+        }
+        Ok(arguments)
+    }
+
+    fn position(&self, flags: &[&str]) -> Option<usize> {
+        self.0.iter().position(|word| flags.contains(&&**word))
+    }
+
+    fn number(&self, flag: &str) -> Option<u64> {
+        self.0.get(self.position(&[flag])? + 1)?.parse().ok()
+    }
+
+    /// Removes these flags with their values, and gives the first one a new value.
+    fn set(&mut self, flags: &[&str], value: Option<String>) {
+        while let Some(at) = self.position(flags) {
+            self.0.drain(at..self.0.len().min(at + 2));
+        }
+        self.0.extend(
+            value
+                .into_iter()
+                .flat_map(|value| [flags[0].to_owned(), value]),
+        );
+    }
+}
+
+impl Suite {
+    /// Fails, with the reason, for a suite that can't be compared here.
+    pub(super) fn read(file: &Path) -> Result<Suite> {
+        let suite: Suite = serde_yaml_ng::from_slice(&std::fs::read(file)?)?;
+        let is_plain = |topology: &String| topology == "oss-standalone";
+        ensure!(
+            suite.topologies.iter().any(is_plain),
+            "it measures a cluster or replication"
+        );
+        let mut settings = suite.dbconfig.settings.keys();
+        if let Some(name) = settings.find(|name| !IGNORED_SETTINGS.contains(&name.as_str())) {
+            bail!("it sets {name}");
+        }
+        let memory = suite.dbconfig.resources["requests"]["memory"].as_str();
+        let gib = memory.and_then(|size| size.strip_suffix('g')?.parse::<u64>().ok());
+        if let Some((gib, available)) = gib.zip(available_memory()) {
+            ensure!(
+                COPIES * gib <= available >> 30,
+                "it asks for {gib} GiB for each server"
+            );
+        }
+        Ok(suite)
+    }
+
+    /// The arguments that load its data, if a tool does that.
+    pub(super) fn preload(&self, most_keys: u64) -> Result<Option<Vec<String>>> {
+        let Some(tool) = &self.dbconfig.preload_tool else {
+            return Ok(None);
+        };
+        let mut arguments = Arguments::of(tool, most_keys)?;
+        // The default number of requests would write each key many times.
+        let has_end = arguments
+            .position(&["-n", "--requests", "--test-time"])
+            .is_some();
+        if !has_end && arguments.position(&["--key-maximum"]).is_some() {
+            arguments.set(&["-n"], Some("allkeys".into()));
+        }
+        if arguments.position(&["--pipeline"]).is_none() {
+            arguments.set(&["--pipeline"], Some("50".into()));
+        }
+        Ok(Some(arguments.0))
+    }
+
+    /// The commands that follow the load.
+    pub(super) fn first_commands(&self) -> Result<Vec<Vec<String>>> {
+        let word = |value: &Value| match value {
+            Value::String(text) => Ok(text.clone()),
+            Value::Number(number) => Ok(number.to_string()),
+            other => bail!("a command has the word {other:?}"),
+        };
+        let commands = self
+            .dbconfig
+            .init_commands
+            .iter()
+            .map(|command| match command {
+                Value::Sequence(words) => words.iter().map(word).collect(),
+                line => split(&word(line)?),
+            });
+        let script = self.dbconfig.init_lua.iter();
+        let script = script.map(|text| Ok(["eval", text, "0"].map(str::to_owned).into()));
+        commands.chain(script).collect()
+    }
+
+    /// The arguments of one round, on one thread.
+    pub(super) fn run(&self, most_keys: u64, time: Duration) -> Result<Vec<String>> {
+        let tool = self
+            .clientconfig
+            .as_ref()
+            .context("it has several kinds of clients")?;
+        let mut arguments = Arguments::of(tool, most_keys)?;
+        arguments.set(&["-n", "--requests", "-x", "--run-count"], None);
+        arguments.set(&["-t", "--threads"], Some("1".into()));
+        arguments.set(&["--test-time"], Some(time.as_secs().to_string()));
+        Ok(arguments.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r#"
+dbconfig:
+  configuration-parameters: { save: '""' }
+  preload_tool: { tool: memtier_benchmark, arguments: '--key-maximum=1000 "-n" 500' }
+  init_commands: ['SET "a b" 1', [INCRBY, n, 2]]
+  resources: { requests: { memory: 0g } }
+redis-topologies: [oss-standalone]
+clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --test-time 120 --key-maximum 50' }
+"#;
+
+    fn read(text: &str) -> Result<Suite> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        Suite::read(file.path())
+    }
+
+    #[test]
+    fn a_suite_is_scaled_to_fewer_keys_one_thread_and_a_short_time() {
+        let suite = read(TEXT).unwrap();
+        assert_eq!(
+            suite.preload(100).unwrap().unwrap().join(","),
+            "--key-maximum,100,-n,50,--pipeline,50"
+        );
+        assert_eq!(
+            suite.run(100, Duration::from_secs(2)).unwrap().join(","),
+            "--command,GET k,--key-maximum,50,-t,1,--test-time,2"
+        );
+        assert_eq!(
+            suite.first_commands().unwrap(),
+            [["SET", "a b", "1"], ["INCRBY", "n", "2"]]
+        );
+    }
+
+    #[test]
+    fn a_suite_that_cannot_be_compared_is_refused_with_its_reason() {
+        for (old, new, reason) in [
+            ("save", "maxmemory", "it sets maxmemory"),
+            ("oss-standalone", "oss-cluster-3-primaries", "a cluster"),
+            ("0g", "99999g", "99999 GiB"),
+        ] {
+            let error = read(&TEXT.replace(old, new)).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}
