@@ -228,8 +228,8 @@ pub(crate) struct Replica {
     #[argh(switch)]
     decline_lease: bool,
 
-    /// timeout of systemd's watchdog in seconds, if the unit has a watchdog (default: the unit's timeout, but at most
-    /// 10 if the log is on disk)
+    /// timeout of systemd's watchdog in seconds, if the unit has a watchdog (default: the unit's timeout; if the log is
+    /// on disk, at most 10 of its seconds, multiplied by --timeout-factor)
     #[argh(option)]
     watchdog_seconds: Option<u32>,
 

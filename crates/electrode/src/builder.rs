@@ -273,8 +273,8 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
-    /// The timeout of systemd's watchdog, if the unit has one. The default is the unit's own, and at
-    /// most ten seconds with [`Durability::Disk`].
+    /// The timeout of systemd's watchdog, if the unit has one. The default is the unit's own. With
+    /// [`Durability::Disk`] it is at most ten seconds, multiplied by the timeout factor.
     pub fn watchdog(mut self, timeout: Duration) -> Self {
         self.watchdog = Some(timeout);
         self
