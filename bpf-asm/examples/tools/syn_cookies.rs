@@ -38,7 +38,10 @@ struct SynAck {
 /// The number of cookies that were sent.
 const COOKIES: Array<u64> = Array::new("cookies", 1);
 
-const LOOK_UP: KernelFunction<(&Ctx<Xdp>, &[u8], i64, u64), Option<&sock_common>> =
+/// The context, a [`Tuple`], a network namespace and flags.
+type Query<'a> = (&'a Ctx<Xdp>, &'a [u8], i64, u64);
+
+const LOOK_UP: KernelFunction<Query<'_>, Option<&sock_common>> =
     KernelFunction::helper(helper::SKC_LOOKUP_TCP);
 const COOKIE: KernelFunction<(&sock_common, &Ipv4, usize, &[u8]), i64> =
     KernelFunction::helper(helper::TCP_GEN_SYNCOOKIE);
