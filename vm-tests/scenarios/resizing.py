@@ -24,6 +24,11 @@ def electrode(command: str, words: str) -> str:
     return f"electrode {command} {CONFIG} --group-key-file /etc/electrode/group-key --timeout 60 {words} 2>&1"
 
 
+def resize(words: str) -> None:
+    report = f"journalctl -u electrode -o cat | tail -n 30; electrode status {CONFIG} --timeout 10; false"
+    machine.succeed(f"{electrode('cluster', words)} || {{ {report}; }}", timeout=120)
+
+
 def count(expected: int) -> None:
     machine.succeed(electrode("cluster", "check"), timeout=60)
     commands = f"seq -f 'incr key:%g' {KEYS} | redis-cli -c | grep -v Redirected"
@@ -56,7 +61,7 @@ for unit in ("the package's unit", "the NixOS module's unit"):
         machine.succeed("systemctl stop other", f"test ! -e {STATE}/shard-1")
 
     with subtest(f"{unit}: added shards outlast a restart"):
-        machine.succeed(electrode("cluster", "resize 3 --memory-limit 256mb"), timeout=120)
+        resize("resize 3 --memory-limit 256mb")
         machine.succeed("systemctl restart electrode", timeout=60)
         wait_shards(3)
         count(2)
@@ -65,7 +70,7 @@ for unit in ("the package's unit", "the NixOS module's unit"):
         machine.succeed(electrode("backup", "--output latest.backup"), timeout=60)
 
     with subtest(f"{unit}: removed shards stop, and their directories are retired"):
-        machine.succeed(electrode("cluster", "remove 1 2"), timeout=120)
+        resize("remove 1 2")
         wait_shards(1)
         machine.wait_until_succeeds(f"ls -d {STATE}/retired-shard-1-* {STATE}/retired-shard-2-*", timeout=30)
         count(3)

@@ -86,7 +86,7 @@ pub(crate) struct Replica {
     #[argh(option, default = "Accelerate::Auto")]
     accelerate: Accelerate,
 
-    /// the state machine: kv (default), which is the key-value store, or null, which echoes each request
+    /// the state machine: kv (default) or null; kv is the key-value store, and null echoes each request
     #[argh(option, default = "App::Kv")]
     app: App,
 

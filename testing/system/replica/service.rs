@@ -197,7 +197,7 @@ fn the_metrics_page_has_the_status() {
     }
     wait_until("the page has all replicas", || {
         let site = get(address, "GET / HTTP/1.1\r\n\r\n");
-        site.contains("3 of 3 are normal in view 0; the primary is 0")
+        site.contains("3 of 3 replicas are working")
     });
     assert!(get(address, "GET /other HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404"));
     assert!(get(address, "POST /metrics HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 405"));
