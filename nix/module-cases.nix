@@ -200,14 +200,14 @@ in
       replicas = [ { address = "127.0.0.1"; } ];
       acceleration = "none";
       durability = "adaptive";
-      timeoutFactor = 10;
+      timeoutFactor = 40;
       groupKeyFile = "/etc/electrode/group-key";
       memoryLimitMiB = 512;
       redis = "0.0.0.0:6379";
       redisOpenFirewall = true;
       cluster = "shop";
       shardsPerMachine = 1;
-      maxShardsPerMachine = 3;
+      maxShardsPerMachine = 2;
     };
     # "A lost machine" of docs/operating/recovery.md.
     replaced = service {

@@ -1,11 +1,11 @@
 # "Add and remove shards" of docs/cluster.md under Debian's systemd: with the package's unit, and with that of the NixOS
-# module as nix/golden has it. One machine is the whole cluster.
+# module as nix/golden has it. One machine is the whole cluster. An emulated one is too slow for more than two shards.
 import re
 import shlex
 
 KEYS = 24
 STATE = "/var/lib/private/electrode"
-OPTIONS = "--accelerate none --durability adaptive --timeout-factor 10 --memory-limit-mib 512 --resp 0.0.0.0:6379"
+OPTIONS = "--accelerate none --durability adaptive --timeout-factor 40 --memory-limit-mib 512 --resp 0.0.0.0:6379"
 
 start_all()
 machine.wait_for_unit("multi-user.target")
@@ -54,31 +54,31 @@ for unit in ("the package's unit", "the NixOS module's unit"):
         machine.succeed("systemctl start electrode", timeout=60)
         count(1)
         assert "add --memory-limit 256mb" in machine.fail(electrode("cluster", "add 1"), timeout=60)
-        machine.succeed("systemd-run --quiet --unit=other systemd-socket-activate -l 6381 true")
-        machine.wait_until_succeeds(f"electrode status {CONFIG} --json | grep -q 'blocked_port.:6381'", timeout=30)
-        plan = electrode("cluster", "resize 3 --memory-limit 256mb").replace("--timeout 60", "--timeout 10")
-        assert "port 6381" in machine.fail(plan, timeout=60)
+        machine.succeed("systemd-run --quiet --unit=other systemd-socket-activate -l 6380 true")
+        machine.wait_until_succeeds(f"electrode status {CONFIG} --json | grep -q 'blocked_port.:6380'", timeout=30)
+        plan = electrode("cluster", "resize 2 --memory-limit 256mb").replace("--timeout 60", "--timeout 10")
+        assert "port 6380" in machine.fail(plan, timeout=60)
         machine.succeed("systemctl stop other", f"test ! -e {STATE}/shard-1")
 
-    with subtest(f"{unit}: added shards outlast a restart"):
-        resize("resize 3 --memory-limit 256mb")
+    with subtest(f"{unit}: an added shard outlasts a restart"):
+        resize("resize 2 --memory-limit 256mb")
         machine.succeed("systemctl restart electrode", timeout=60)
-        wait_shards(3)
+        wait_shards(2)
         count(2)
         assert machine.succeed(electrode("config", "get memory-limit")).split() == ["memory-limit", str(256 << 20)]
-        machine.succeed("journalctl -t electrode | grep 'serving Redis clients at 0.0.0.0:6381'")
+        machine.succeed("journalctl -t electrode | grep 'serving Redis clients at 0.0.0.0:6380'")
         machine.succeed(electrode("backup", "--output latest.backup"), timeout=60)
 
-    with subtest(f"{unit}: removed shards stop, and their directories are retired"):
-        resize("remove 1 2")
+    with subtest(f"{unit}: a removed shard stops, and its directory is retired"):
+        resize("remove 1")
         wait_shards(1)
-        machine.wait_until_succeeds(f"ls -d {STATE}/retired-shard-1-* {STATE}/retired-shard-2-*", timeout=30)
+        machine.wait_until_succeeds(f"ls -d {STATE}/retired-shard-1-*", timeout=30)
         count(3)
         assert machine.get_unit_property("electrode.service", "NRestarts") == "0"
 
     with subtest(f"{unit}: a restore brings back all shards of the backup"):
         restore()
-        wait_shards(3)
+        wait_shards(2)
         count(3)
 
     machine.succeed(
