@@ -1,6 +1,9 @@
-//! This machine's wall clock, for TIME and for statistics.
+//! This machine's clocks, for TIME, for statistics and for the limit of scripts.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Returns the processor time that the calling thread has used.
+pub type ThreadClock = fn() -> Duration;
 
 /// This machine's time since 1970.
 #[must_use]

@@ -14,6 +14,7 @@ use electrode_vr::{
     Context, Credit, Payload, RestoreError, SplitMix64, StateMachine, StoredSettings,
 };
 
+use crate::clock::ThreadClock;
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Resolved, Run};
@@ -37,6 +38,7 @@ struct Shared {
     store: RefCell<Kv>,
     defragmentation: RefCell<Defragmentation>,
     workers: Workers,
+    thread_clock: Cell<Option<ThreadClock>>,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
     /// Whether this replica's configuration lists other groups.
@@ -74,6 +76,7 @@ impl Machine {
             store: RefCell::new(store),
             defragmentation: RefCell::default(),
             workers,
+            thread_clock: Cell::default(),
             flags: Cell::default(),
             has_other_groups: Cell::default(),
             claims_all_slots: Cell::default(),
@@ -90,6 +93,11 @@ impl Machine {
     pub fn spooling(self, spools: impl Spools + 'static) -> Machine {
         self.0.spools.replace(Some(Box::new(spools)));
         self
+    }
+
+    /// Makes the limit of scripts count processor time by this clock, instead of wall time.
+    pub fn set_thread_clock(&self, clock: ThreadClock) {
+        self.0.thread_clock.set(Some(clock));
     }
 
     /// The same at a replica that was started with these flags.
@@ -294,6 +302,7 @@ impl StateMachine for Machine {
                 let run = |long| {
                     Run::new(&self.store(), context, header, long, own)
                         .knowing(self.facts())
+                        .timed_by(self.0.thread_clock.get())
                         .joining(self.is_about_to_join(), !self.0.has_other_groups.get())
                 };
                 // Most scripts are short. One that isn't has changed nothing but its copy.

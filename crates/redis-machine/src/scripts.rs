@@ -31,6 +31,7 @@ use functions::Function;
 use time_limit::TimeLimit;
 
 use crate::acl::User;
+use crate::clock::ThreadClock;
 use crate::job::Workers;
 use crate::settings::catalog::{self, Gate};
 use crate::settings::{self, First, stamps};
@@ -138,6 +139,7 @@ pub(crate) struct Run {
     simulated: Option<u64>,
     /// The processor time that a long run may take.
     long_time: Option<Duration>,
+    thread_clock: Option<ThreadClock>,
     started: Instant,
     time: TimeLimit,
     /// The commands that were executed, and the answers of the present unit.
@@ -188,7 +190,6 @@ impl Run {
     }
 
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
-        let started = Instant::now();
         Run {
             level: stage.level(),
             budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
@@ -200,8 +201,9 @@ impl Run {
             long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
             long_time: None,
-            started,
-            time: TimeLimit::until(started),
+            thread_clock: None,
+            started: Instant::now(),
+            time: TimeLimit::of(SHORT_TIME, None),
             executed: 0,
             answers: Vec::new(),
         }
@@ -223,6 +225,14 @@ impl Run {
     /// The same with what the Redis port knows.
     pub(crate) fn knowing(self, facts: Option<Arc<Facts>>) -> Run {
         Run { facts, ..self }
+    }
+
+    /// The same with the clock for the limit of a long run.
+    pub(crate) fn timed_by(self, thread_clock: Option<ThreadClock>) -> Run {
+        Run {
+            thread_clock,
+            ..self
+        }
     }
 
     fn stage(&mut self) -> &mut Stage {
@@ -259,9 +269,9 @@ impl Run {
     fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
         self.started = Instant::now();
         self.time = match (self.simulated, self.long_time) {
-            (Some(_), _) => TimeLimit::until(self.started + SIMULATED_TIME),
-            (None, Some(time)) => TimeLimit::of_processor(time),
-            (None, None) => TimeLimit::until(self.started + SHORT_TIME),
+            (Some(_), _) => TimeLimit::of(SIMULATED_TIME, None),
+            (None, Some(time)) => TimeLimit::of(time, self.thread_clock),
+            (None, None) => TimeLimit::of(SHORT_TIME, None),
         };
         let mut results = Results::default();
         let mut sender = None;

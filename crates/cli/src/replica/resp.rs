@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use electrode::{Config, without_signals};
@@ -17,6 +18,7 @@ use electrode_replica::key_files::read_client_keys;
 use electrode_replica::{ClusterReport, Local, Metric, PolledFront};
 use electrode_store::cluster::Shard;
 use electrode_vr::Time;
+use rustix::time::{ClockId, clock_gettime};
 
 use super::Replica;
 use super::app::App;
@@ -214,6 +216,9 @@ impl Front {
                 .map(|count| (SHARDS.into(), count.to_string())),
         );
         self.settings.files = Some(Rc::new(files));
+        machine.set_thread_clock(|| {
+            Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+        });
         let encrypted = self.tls.is_some();
         let reported = Reported {
             machine: machine.clone(),
