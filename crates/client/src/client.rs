@@ -379,6 +379,19 @@ impl State {
         let deadlines = [self.session.deadline(), self.endpoint.deadline()];
         deadlines.into_iter().flatten().min()
     }
+
+    /// Tells the session of the datagrams that came back and that no receiving task has seen yet. A
+    /// request that expires now is judged by them.
+    fn collect_refusals(&mut self) {
+        for (replica, peer) in (0..).map(ReplicaId).zip(&self.peers) {
+            if let Some(peer) = peer
+                && let Ok(Some(error)) = peer.socket.get_ref().take_error()
+                && error.kind() == io::ErrorKind::ConnectionRefused
+            {
+                self.session.on_refused(replica);
+            }
+        }
+    }
 }
 
 impl Tasks {
@@ -651,6 +664,7 @@ impl Shared {
     fn on_time(self: &Arc<Shared>) {
         let now = self.now();
         let mut state = self.state();
+        state.collect_refusals();
         state.session.on_time(now);
         state.routes.switch_silent(now);
         self.follow_routes(&mut state);

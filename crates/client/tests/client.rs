@@ -136,6 +136,12 @@ fn where_nobody_listens_a_request_ends_as_not_executed() {
     let error = smol::block_on(client.request_within(b"x".to_vec(), SHORT)).unwrap_err();
     assert!(matches!(error, RequestError::Unavailable { .. }), "{error}");
     assert!(begun.elapsed() >= SHORT);
+    // The deadline passes while the last refusal still waits in the socket.
+    for micros in 0..100 {
+        let deadline = Duration::from_micros(micros);
+        let error = smol::block_on(client.request_within(b"x".to_vec(), deadline)).unwrap_err();
+        assert!(matches!(error, RequestError::Unavailable { .. }), "{error}");
+    }
 }
 
 #[test]
