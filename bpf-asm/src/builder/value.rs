@@ -599,9 +599,18 @@ impl<'f> Val<'f, u64> {
         use super::ir::Base;
         use crate::insn::Size;
         let (body, slot) = (self.body, Base::Stack(self.body.key_buffer(8, false)));
+        let (src, dst) = (body.fresh(false, u64::MAX), body.fresh(false, u64::MAX));
         body.store(Size::DW, slot, 0, self.used());
-        // The verifier forgets the content of a slot that is written in part.
-        body.store(Size::W, slot, 4, (self >> 32u64).used());
+        body.copy(src, self.used());
+        body.emit(Op::Endian {
+            kind: EndianKind::ToBe,
+            bits: 64,
+            dst,
+            src,
+        });
+        // The verifier forgets the content of a slot that is written in part. Linux 6.1 still follows bytes
+        // that it knows to be 0, so the highest byte comes from a swap, of which it knows nothing.
+        body.store(Size::B, slot, 7, Operand::Reg(dst));
         Val::new(body, Operand::Reg(body.load(Size::DW, slot, 0)))
     }
 }
