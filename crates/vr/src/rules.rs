@@ -458,6 +458,8 @@ rules! {
     UnwantedFlagCleared,
     /// A new file of the log repeats the flag.
     FlagInEachFile,
+    /// A primary begins a new copy of its tail only when no earlier flag on its disk relies on the last copy.
+    CopyOutlastsFlag,
     /// A replica that starts with the flag stays incomplete until it has its primary's last op.
     CompleteByNonce,
     /// A view needs enough votes of complete replicas.

@@ -168,7 +168,6 @@ impl<S: StateMachine> Replica<S> {
     /// Rule 52. The copy is made before the Prepare leaves, so it has every op for which there can be a receipt.
     fn copy_tail(&mut self, after: OpNumber) {
         if self.adaptive.flag != DirtyFlag::Clear && kept(Rule::TailCopied) {
-            self.primary.policy.copied = self.log.op();
             self.out.copy_tail(TailWrite::Append(
                 self.append_after(after),
                 self.disk.durable,
@@ -318,10 +317,8 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn give_receipts(&mut self, gives: bool) {
         self.adaptive.gives_receipts = gives;
         match (self.adaptive.flag, self.adaptive.asked) {
-            // A new copy of the tail replaces the last one, so the disk has to have all of that.
             (DirtyFlag::Clear, Some(_))
-                if self.status == Status::Normal
-                    && self.disk.durable >= self.primary.policy.copied =>
+                if self.status == Status::Normal && self.may_replace_copy() =>
             {
                 if self.is_primary() {
                     self.out.copy_tail(TailWrite::Begin(self.group, self.view));
@@ -335,9 +332,23 @@ impl<S: StateMachine> Replica<S> {
                 }
                 self.adaptive.flag = DirtyFlag::Clear;
                 self.out.write(Write::Dirty(None));
+                if self.is_primary() {
+                    self.primary.policy.cleared = Some(self.disk.written);
+                }
             }
             _ => {}
         }
+    }
+
+    /// Whether a new copy of the tail may replace the last one (rule 52). A start may find the earlier flag until the
+    /// record that clears it is durable, and couldn't complete its log across ops that neither the disk nor the copy has.
+    fn may_replace_copy(&self) -> bool {
+        let durable = self.disk.durable;
+        self.primary.policy.cleared.is_none_or(|cleared| {
+            durable > cleared
+                || durable >= self.disk.written
+                || durable == cleared && !kept(Rule::CopyOutlastsFlag)
+        })
     }
 
     /// For the exhaustive search: the policy and the deferred appends are due at this time, and the group is never idle.

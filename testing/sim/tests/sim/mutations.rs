@@ -149,6 +149,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::FlagClearedBehindOps
             | Rule::CompleteByNonce
             | Rule::BarrierWaitsForDisks
+            | Rule::CopyOutlastsFlag
             | Rule::FlagInEachFile,
         ) => run(
             &Plan::of(seed, 500, Acceleration::Seeded).adaptive(),

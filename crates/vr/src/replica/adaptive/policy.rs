@@ -29,8 +29,9 @@ pub(in crate::replica) struct Policy {
     paused_until: Time,
     /// When the backups are told again.
     pub(super) renew_at: Time,
-    /// The last op in the copy of the tail, and whether a later one is missing there.
-    pub(super) copied: OpNumber,
+    /// The op behind which the primary has last cleared its flag. Its copy of the tail ends there.
+    pub(super) cleared: Option<OpNumber>,
+    /// Whether an op is missing in the copy.
     pub(super) copy_failed: bool,
 }
 
