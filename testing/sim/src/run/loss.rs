@@ -11,11 +11,11 @@ use crate::world::World;
 
 const STALLS: Rule = Rule {
     name: "a lost packet stalls no op for longer than the resend time-out",
-    source: "docs/fast-path.md R5",
+    source: "docs/internals/fast-path.md R5",
 };
 const ELECTS: Rule = Rule {
     name: "view changes under packet loss end within one full backoff of their timeouts",
-    source: "docs/protocol.md, rule 11",
+    source: "docs/internals/protocol.md, rule 11",
 };
 
 /// Simulated nanoseconds in which every client gets a reply within one view: many resend timeouts,
