@@ -1,5 +1,6 @@
 //! One event at a time: a test gives one input, and compares the whole list of effects.
 
+mod adaptive;
 mod ahead;
 mod bad_path;
 mod divergence;
