@@ -37,6 +37,9 @@ const LONG_BYTES: usize = 16 << 10;
 /// that catches up executes megabytes in a step, and each op copies what it shares with the checkpoint.
 const UNFETCHED_BYTES: usize = 32 << 10;
 
+/// With so many bytes of ops to execute, a backup first lets its acknowledgement leave.
+const ACKNOWLEDGED_FIRST_BYTES: usize = 2 << 10;
+
 fn op_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(|it| it.op.len()).sum()
 }
@@ -206,13 +209,8 @@ impl<S: StateMachine> Replica<S> {
         if let Some(resigned) = self.primary.resigned {
             return Some(resigned.until);
         }
-        let resend = self.resend_after();
-        let oldest = self
-            .primary
-            .flights
-            .iter()
-            .map(|flight| flight.sent.plus(resend))
-            .min();
+        let sent = self.primary.flights.iter().map(|flight| flight.sent);
+        let oldest = sent.min().map(|sent| sent.plus(self.resend_after()));
         let start_view = (!self.all_joined()).then_some(self.primary.start_view_at);
         let fit = self.fitness_deadline();
         let (renewal, grants) = (self.renewal_deadline(), self.grants_deadline());
@@ -529,8 +527,14 @@ impl<S: StateMachine> Replica<S> {
         self.catch_up_if_behind();
     }
 
-    /// Takes the primary's commit number, unless no group can reach it.
+    /// Takes the primary's commit number, and executes up to there.
     pub(super) fn learn_commit(&mut self, commit: OpNumber) {
+        self.note_commit(commit);
+        self.execute_what_is_ready();
+    }
+
+    /// Takes the primary's commit number, unless no group can reach it.
+    fn note_commit(&mut self, commit: OpNumber) {
         if !kept(Rule::OnlyCommittedExecuted) {
             self.learned_commit = self.log.op();
         }
@@ -539,7 +543,6 @@ impl<S: StateMachine> Replica<S> {
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
             self.note_lag();
-            self.execute_what_is_ready();
         }
     }
 
@@ -610,6 +613,7 @@ impl<S: StateMachine> Replica<S> {
             transferred,
         } = held;
         let (view, op, commit) = (prepare.view, prepare.last(), prepare.commit);
+        let pauses = !transferred && self.has_much_to_execute(commit);
         self.append_missing(prepare);
         let last_op = self.durable();
         if self.gives_receipts() && op > last_op {
@@ -623,10 +627,29 @@ impl<S: StateMachine> Replica<S> {
             self.bind(last_op);
             self.acknowledge_prepare(view, op, last_op);
         }
-        self.learn_commit(commit);
+        self.note_commit(commit);
+        match pauses {
+            true => self.paused = true,
+            false => self.execute_what_is_ready(),
+        }
         if transferred {
             self.continue_catch_up();
         }
+    }
+
+    /// Whether the primary would wait noticeably for the ops up to this commit number. The next flush then executes them.
+    fn has_much_to_execute(&self, commit: OpNumber) -> bool {
+        let mut bytes = 0;
+        (self.commit.0 + 1..=commit.min(self.log.op()).0).any(|op| {
+            bytes += self.log.entry(OpNumber(op)).map_or(0, wire_bytes);
+            bytes >= ACKNOWLEDGED_FIRST_BYTES
+        })
+    }
+
+    /// Whether the next [`crate::Input::Flush`] may execute ops. Messages should leave before it.
+    #[must_use]
+    pub fn has_ops_to_execute(&self) -> bool {
+        self.paused
     }
 
     pub(super) fn acknowledge_prepare(&mut self, view: View, op: OpNumber, last_op: OpNumber) {

@@ -380,3 +380,19 @@ fn rule_13_the_digest_covers_all_before_it() {
         digest_of(&entries(&["a", "bc"]))
     );
 }
+
+#[test]
+fn a_backup_acknowledges_before_it_executes_much() {
+    for (bytes, executed_at_once) in [(10, 1), (3000, 0)] {
+        let (mut config, op) = (config(3, 1), "x".repeat(bytes));
+        config.limits.op_bytes = bytes;
+        let (mut bench, mut log) = (Bench::normal(config), entries(&[&op, "b"]));
+        let second = Message::Prepare(prepare(0, 2, 1, log.split_off(1)));
+        bench.hear(0, Message::Prepare(prepare(0, 1, 0, log)));
+        assert_eq!(bench.hear(0, second), [send(0, prepare_ok(0, 2, 2))]);
+        assert_eq!(bench.shows().commit, OpNumber(executed_at_once));
+        assert_eq!(bench.replica.has_ops_to_execute(), executed_at_once == 0);
+        bench.flush();
+        assert_eq!(bench.shows().commit, OpNumber(1));
+    }
+}

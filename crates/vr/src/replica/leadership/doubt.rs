@@ -69,7 +69,9 @@ impl<S: StateMachine> Replica<S> {
         let timing = &self.config.timing;
         let (least, most) = (timing.view_change, timing.starved.max(timing.view_change));
         let wanted = self.jitter.silence.saturating_mul(2).min(most);
-        let more = wanted.saturating_sub(least);
+        let Some(more @ 1..) = wanted.checked_sub(least) else {
+            return least;
+        };
         let memory = timing.starved.saturating_mul(FORGOTTEN).max(1);
         let since = self.now.0.saturating_sub(self.jitter.at.0).min(memory);
         let kept = u128::from(more) * u128::from(memory - since) / u128::from(memory);

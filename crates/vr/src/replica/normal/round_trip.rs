@@ -33,14 +33,16 @@ impl<S: StateMachine> Replica<S> {
     pub(in crate::replica) fn resend_after(&self) -> u64 {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];
         let voters = self.others().filter(|it| self.members.is_voter(*it));
+        let mut count = 0;
         for (place, voter) in round_trips.iter_mut().zip(voters) {
+            count += 1;
             let known = [
                 self.peers[voter.index()].round_trip,
                 self.contact.round_trip,
             ];
             *place = known.iter().find(|it| it.0 > 0).map_or(u64::MAX, |it| it.0);
         }
-        round_trips.sort_unstable();
+        round_trips[..count].sort_unstable();
         let timing = &self.config.timing;
         let of_quorum = round_trips[self.support().saturating_sub(1)].checked_mul(2);
         let by_link = of_quorum.unwrap_or(0).min(timing.longest_resend);
