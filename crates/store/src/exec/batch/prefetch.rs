@@ -3,14 +3,17 @@
 
 use crate::Kv;
 use crate::batch::commands::take_words;
-use crate::batch::{Unit, Words};
-use crate::commands::find;
+use crate::batch::{CommandList, Unit, Words};
+use crate::commands::{Access, find};
 use crate::data::keyspace::{EntryRow, INTERNAL, Keyspace};
 use crate::data::tree::{Purpose, Row as _, SortKey, TOGETHER, Together};
 use crate::data::value::ValueRef;
 
 /// Most keys that are loaded for a unit. Further ones would displace the first.
 const MOST_KEYS: usize = 1024;
+
+/// So many commands of a unit are loaded at a time. A new key needs three leaves, so more wouldn't stay in the cache.
+pub(super) const COMMANDS: usize = TOGETHER;
 
 /// A command with more words may have many keys. Of the others only the first argument is loaded.
 const FEW_WORDS: usize = 5;
@@ -104,7 +107,10 @@ pub(super) fn prefetch<'a>(
             batch.db = unit.db;
         }
         let mut list = unit.commands;
-        while all < MOST_KEYS && list.next_into(&mut words) {
+        for _ in 0..COMMANDS {
+            if all >= MOST_KEYS || !list.next_into(&mut words) {
+                break;
+            }
             // The first key decides for those that are loaded with it.
             if batch.keys.is_empty() && purpose != Purpose::Read {
                 let removes = is_among(words[0], &REMOVING);
@@ -129,6 +135,20 @@ pub(super) fn prefetch<'a>(
     }
     batch.load();
     taken
+}
+
+/// Loads the keys of the next commands, in the middle of a unit.
+pub(super) fn prefetch_rest(space: &Access<'_>, commands: CommandList<'_>) {
+    let purpose = match space {
+        Access::Read(_) => Purpose::Read,
+        Access::Write(_) => Purpose::Write,
+    };
+    let rest = Unit {
+        db: space.look().selected(),
+        commands,
+        ..Unit::default()
+    };
+    prefetch(space.look(), std::iter::once(rest), purpose);
 }
 
 /// Loads the first keys of a list of evictions.

@@ -1,5 +1,6 @@
 //! Runs the commands of units within the limits of an op.
 
+use super::prefetch;
 use crate::answer::{Answer, Answers};
 use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit, Words};
 use crate::command::Flags;
@@ -185,6 +186,9 @@ impl Runner {
             }
             if !unit.atomic && self.has_done_enough(self.answers.len()) {
                 break;
+            }
+            if (commands as usize).is_multiple_of(prefetch::COMMANDS) {
+                prefetch::prefetch_rest(&space, list);
             }
         }
         Outcome::Executed {
