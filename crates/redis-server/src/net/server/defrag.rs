@@ -14,6 +14,10 @@ const STEP_BYTES: usize = 64 << 10;
 const PAUSE: u64 = 9 * SLICE;
 const URGENT_PAUSE: u64 = SLICE / 2;
 
+/// Away from the limit, the next pass waits for so many times as long as the last one took, up to so many nanoseconds.
+/// The log grows and shrinks with the load, and would cause one pass after the other.
+const REST: (u64, u64) = (9, 10_000_000_000);
+
 /// A change of memory matters from one part in so many, and so many bytes.
 const NOTABLE: (u64, u64) = (16, 2 << 20);
 
@@ -39,6 +43,9 @@ pub(super) struct Defragmenter {
     /// While a pass is under way.
     next_slice: Option<Time>,
     is_urgent: bool,
+    /// When the last pass began, and when the rest after it ends.
+    begun: Time,
+    rests_until: Time,
     /// At the start of the last pass. So one that has freed much is followed by another.
     known: Sizes,
 }
@@ -55,7 +62,8 @@ impl Defragmenter {
         // A snapshot would keep the old allocations.
         while !machine.store().has_clones() && clock() < now.plus(SLICE) {
             if machine.defragment(STEP_BYTES) {
-                self.next_slice = None;
+                let rest = (now.0.saturating_sub(self.begun.0) * REST.0).min(REST.1);
+                (self.next_slice, self.rests_until) = (None, now.plus(rest));
                 return;
             }
         }
@@ -74,8 +82,10 @@ impl Defragmenter {
         self.is_urgent = store
             .most_footprint()
             .is_some_and(|most| sizes.resident > most + most / 4);
-        if self.next_slice.is_none() && sizes.differ_from(self.known) {
-            (self.known, self.next_slice) = (sizes, Some(now));
+        let rests =
+            now < self.rests_until && !self.is_urgent && sizes.footprint >= self.known.footprint;
+        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known) {
+            (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
         }
     }
 
