@@ -32,6 +32,10 @@ const SHORT_SYNCS: (u8, u64) = (8, 8 << 10);
 /// Bytes that are preallocated at a time.
 const PREALLOCATED: u64 = 512 << 10;
 
+/// The page cache keeps once or twice so many bytes of the synced log. Only a start reads the rest, and later writes
+/// reuse its pages.
+const CACHED_BYTES: u64 = 512 << 10;
+
 /// The most bytes of the encoding buffer that outlive a record. A view's first record may have a whole log.
 const KEPT_BYTES: usize = 4 << 20;
 
@@ -264,6 +268,10 @@ impl<F: Files> DiskLog<F> {
             true => (self.short_syncs + 1).min(2 * SHORT_SYNCS.0),
             false => self.short_syncs / 2,
         };
+        let [before, now] = [current.synced, current.length].map(|bytes| bytes / CACHED_BYTES);
+        if before < now && now > 1 {
+            self.files.uncache(&name, (now - 1) * CACHED_BYTES);
+        }
         current.synced = current.length;
         if self.proof == Proof::Entered {
             self.proof = Proof::Verified;
