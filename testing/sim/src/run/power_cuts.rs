@@ -61,6 +61,9 @@ pub fn run_power_cuts(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fail
         // The time between two machines, and whether that may cost ops.
         let (gap, may_lose) = match seed % 6 {
             0 => {
+                if seed.is_multiple_of(12) {
+                    resume_on_hung_disk(world, &mut random)?;
+                }
                 nodes
                     .drain(..)
                     .for_each(|node| world.crash(node, Some(random.below(300 * MS))));
@@ -134,4 +137,16 @@ fn lose_spare(world: &mut World, nodes: &mut Vec<usize>) -> Result<(), Violation
         return Err(broken(GOES_ON, world.describe()));
     }
     run_for(world, 200 * MS)
+}
+
+/// The writes pause until the primary has cleared its flag, and resume before its disk has that record.
+fn resume_on_hung_disk(world: &mut World, random: &mut Random) -> Result<(), Violation> {
+    world.give_clients(0);
+    run_for(world, 900 * MS)?;
+    if let Some(leader) = world.leader() {
+        world.hang_disk(leader, world.now + 450 * MS);
+    }
+    run_for(world, 150 * MS + random.below(100 * MS))?;
+    world.give_clients(1_000_000);
+    run_for(world, random.below(100 * MS))
 }

@@ -149,7 +149,6 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::FlagClearedBehindOps
             | Rule::CompleteByNonce
             | Rule::BarrierWaitsForDisks
-            | Rule::CopyOutlastsFlag
             | Rule::FlagInEachFile,
         ) => run(
             &Plan::of(seed, 500, Acceleration::Seeded).adaptive(),
@@ -160,6 +159,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             Rule::UnwantedFlagCleared
             | Rule::CompleteVotesNeeded
             | Rule::TailCopied
+            | Rule::CopyOutlastsFlag
             | Rule::LossRecorded
             | Rule::LossRaisesNumbers
             | Rule::LossEndsSessions,
