@@ -1,14 +1,18 @@
 //! The primary's copy of its unsynced ops (docs/internals/adaptive.md, rule 52).
 //!
 //! It lies on a file system in memory, so it outlives the process, and vanishes whole with the machine's power. Its two
-//! files have records as the log does, and take turns: one is emptied when all of its ops are durable.
+//! files have records as the log does, and take turns: one is cut back to its header when all of its ops are durable. The
+//! header tells such a file from one that somebody has emptied.
 
 use std::io;
 
 use electrode_vr::{OpNumber, Stored, View, Write};
 
-use crate::record::{Kind, decode, encode_in};
+use crate::record::{FRONT_BYTES, Kind, decode, encode, encode_in};
 use crate::{DiskError, DiskLog, FORMAT_WITH_XXH3, Files};
+
+/// The header is a record without a payload.
+const HEADER_BYTES: u64 = FRONT_BYTES as u64;
 
 /// From this length on, a file gives way to the other.
 const TURN_BYTES: u64 = 64 << 10;
@@ -37,6 +41,17 @@ fn names(view: View) -> [String; 2] {
     ["a", "b"].map(|half| format!("tail-{:016x}-{half}", view.0))
 }
 
+fn header(view: View) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    encode(Kind::Header, view.0, 0, 0, &(), &mut bytes);
+    bytes
+}
+
+fn has_header(files: &impl Files, name: &str, view: View) -> bool {
+    let header = header(view);
+    (files.read_at(name, 0, header.len())).is_ok_and(|found| found == header)
+}
+
 impl<F: Files> TailCopy<F> {
     /// Replaces the copy in this directory by an empty one.
     ///
@@ -47,10 +62,18 @@ impl<F: Files> TailCopy<F> {
         for name in files.list()?.iter().filter(|name| !names.contains(name)) {
             files.remove(name)?;
         }
-        names.iter().try_for_each(|name| files.create(name))?;
+        for name in &names {
+            // A start may still need the earlier copy, so a kill must not leave that without a header.
+            if has_header(&files, name, view) {
+                files.truncate(name, HEADER_BYTES)?;
+            } else {
+                files.create(name)?;
+                files.append(name, &header(view))?;
+            }
+        }
         let halves = names.map(|name| Half {
             name,
-            length: 0,
+            length: HEADER_BYTES,
             last_op: OpNumber(0),
         });
         Ok(TailCopy {
@@ -59,6 +82,12 @@ impl<F: Files> TailCopy<F> {
             halves,
             buffer: Vec::new(),
         })
+    }
+
+    /// Whether a start would still find both files, which nobody has emptied.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        (self.halves.iter()).all(|half| has_header(&self.files, &half.name, self.view))
     }
 
     /// Copies a [`Write::Append`]. The log is durable up to this op.
@@ -72,8 +101,8 @@ impl<F: Files> TailCopy<F> {
         let [half, other] = &mut self.halves;
         if half.length >= TURN_BYTES && other.last_op <= durable {
             std::mem::swap(half, other);
-            self.files.truncate(&half.name, 0)?;
-            half.length = 0;
+            self.files.truncate(&half.name, HEADER_BYTES)?;
+            half.length = HEADER_BYTES;
         }
         self.buffer.clear();
         encode_in(
@@ -97,7 +126,10 @@ impl<F: Files> TailCopy<F> {
 fn read(mut files: impl Files, view: View) -> Option<Vec<(OpNumber, Write)>> {
     let mut appends = Vec::new();
     for name in names(view) {
-        let (bytes, mut at) = (files.read(&name).ok()?, 0);
+        let (bytes, mut at) = (files.read(&name).ok()?, FRONT_BYTES);
+        if !bytes.starts_with(&header(view)) {
+            return None;
+        }
         // A record that the process didn't finish was never sent.
         while let Some(record) = decode(&bytes, view.0, at) {
             let append @ Write::Append { after, .. } = record.read(Kind::Write)? else {

@@ -194,7 +194,8 @@ impl Journal {
             );
             Ok(create(state_dir)?.waiting_for(&room))
         })?;
-        let mut tail = tail::Tail::of(opening.identity.index);
+        let tail = tail::Tail::of(opening.identity.index, state_dir);
+        let mut tail = tail.map_err(failed("reading", state_dir))?;
         if let Opened::Resumed(found) = &mut opened
             && let Some(copy) = tail.find(found.group)
         {

@@ -3,7 +3,7 @@
 use electrode_vr::Write;
 
 use super::*;
-use crate::TailCopy;
+use crate::{Files as _, TailCopy};
 
 #[test]
 fn a_copy_completes_the_log_through_all_turns_of_its_files_and_only_if_it_joins() {
@@ -39,12 +39,22 @@ fn a_copy_completes_the_log_through_all_turns_of_its_files_and_only_if_it_joins(
             (!stored.is_incomplete()).then(|| place(&stored))
         };
         assert_eq!(start(&files, Forgetful::default()), None);
+        assert!(copy.is_intact());
+        for name in memory.clone().list().unwrap() {
+            let mut emptied = memory.copy();
+            emptied.truncate(&name, 0).unwrap();
+            assert_eq!(start(&files, emptied), None, "{name}");
+        }
         assert!(seed > 0 || start(&old_copy, memory.clone()).is_none());
-        assert_eq!(start(&files, memory), Some(place(&author.stored)));
+        assert_eq!(start(&files, memory.clone()), Some(place(&author.stored)));
         files.disk().lose_power(|_| 0);
         assert_eq!(
             start(&files, Forgetful::default()),
             Some(place(&author.stored))
         );
+        let mut memory = memory;
+        let name = memory.list().unwrap().remove(0);
+        memory.remove(&name).unwrap();
+        assert!(!copy.is_intact());
     }
 }

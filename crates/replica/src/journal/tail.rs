@@ -4,12 +4,16 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use electrode_journal::TailCopy;
 use electrode_vr::{GroupId, ReplicaId, TailWrite};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::Directory;
+
+/// While ops are copied, the files are checked at this interval.
+const CHECKS: Duration = Duration::from_millis(100);
 
 /// systemd's directory for the service, or else the machine's shared memory. Only a tmpfs will do: after a power cut, a
 /// disk would have a part of the copy.
@@ -33,22 +37,29 @@ fn is_own(path: &Path) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     index: ReplicaId,
+    /// The device and the inode of the state directory. A clone of the group on this machine has other ones.
+    state_dir: (u64, u64),
     /// Its directory, if that exists.
     path: Option<PathBuf>,
     copy: Option<TailCopy<Directory>>,
+    checked: Option<Instant>,
     has_warned: bool,
 }
 
 impl Tail {
-    pub(super) fn of(index: ReplicaId) -> Tail {
-        Tail {
+    pub(super) fn of(index: ReplicaId, state_dir: &Path) -> io::Result<Tail> {
+        let found = fs::metadata(state_dir)?;
+        Ok(Tail {
             index,
+            state_dir: (found.dev(), found.ino()),
             ..Tail::default()
-        }
+        })
     }
 
-    fn place(&self, group: GroupId) -> Option<PathBuf> {
-        Some(runtime_directory()?.join(format!("electrode-{:016x}-{}", group.0, self.index)))
+    fn place(&self, GroupId(group): GroupId) -> Option<PathBuf> {
+        let ((device, inode), index) = (self.state_dir, self.index);
+        let name = format!("electrode-{group:016x}-{device:x}.{inode:x}-{index}");
+        Some(runtime_directory()?.join(name))
     }
 
     /// The copy that an earlier process has left.
@@ -83,7 +94,14 @@ impl Tail {
     fn try_to_write(&mut self, write: TailWrite) -> io::Result<()> {
         match write {
             TailWrite::Append(append, durable) => {
-                (self.copy.as_mut().ok_or(ErrorKind::NotFound)?).append(&append, durable)
+                let copy = self.copy.as_mut().ok_or(ErrorKind::NotFound)?;
+                if self.checked.is_none_or(|at| at.elapsed() >= CHECKS) {
+                    self.checked = Some(Instant::now());
+                    if !copy.is_intact() {
+                        return Err(io::Error::other("the copy was removed or emptied"));
+                    }
+                }
+                copy.append(&append, durable)
             }
             TailWrite::Begin(group, view) => {
                 let path = self.place(group).ok_or(ErrorKind::NotFound)?;
@@ -97,5 +115,25 @@ impl Tail {
                 Ok(())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copied_state_directory_has_another_place_and_a_renamed_one_the_same() {
+        let parent = tempfile::tempdir().unwrap();
+        let [first, clone, renamed] =
+            ["first", "clone", "renamed"].map(|it| parent.path().join(it));
+        let place = |path: &Path| Tail::of(ReplicaId(0), path).unwrap().place(GroupId(7));
+        fs::create_dir(&first).unwrap();
+        fs::create_dir(&clone).unwrap();
+        let before = place(&first);
+        fs::rename(first, &renamed).unwrap();
+        assert_eq!(before, place(&renamed));
+        // A machine without shared memory has no place.
+        assert_eq!(before == place(&clone), runtime_directory().is_none());
     }
 }
