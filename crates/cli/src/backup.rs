@@ -89,8 +89,16 @@ pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
     });
     match saved {
         Ok(files) => {
-            (files.iter())
-                .for_each(|(file, saved)| println!("{}: {}", file.display(), describe(saved)));
+            for (file, saved) in &files {
+                println!("{}: {}", file.display(), describe(saved));
+                if saved.is_incomplete {
+                    eprintln!(
+                        "warning: {}: {}",
+                        file.display(),
+                        electrode_replica::inspect::INCOMPLETE
+                    );
+                }
+            }
             ExitCode::SUCCESS
         }
         Err(error) => {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use argh::FromArgs;
-use electrode_replica::inspect::{Held, Inspection, Origin, Promised, inspect};
+use electrode_replica::inspect::{Held, INCOMPLETE, Inspection, Origin, Promised, inspect};
 use electrode_vr::{Standing, View};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
@@ -139,6 +139,7 @@ fn as_text(found: &Inspection) -> String {
             origin: from,
             about,
             state,
+            is_incomplete,
         }) => {
             line("state", origin(*from).1.into());
             if !about.app.is_empty() {
@@ -148,6 +149,9 @@ fn as_text(found: &Inspection) -> String {
             line("checkpoint", format!("op {}, {bytes}", state.checkpoint.op));
             line("last normal view", view(state.tail.last_normal));
             line("last op", state.op().to_string());
+            if *is_incomplete {
+                line("incomplete", INCOMPLETE.into());
+            }
         }
         Err(why) => line("state", format!("none: {why}")),
     }
@@ -175,6 +179,7 @@ fn as_json(found: &Inspection) -> Value {
             "checkpoint_bytes": held.state.checkpoint.content.length(),
             "last_normal": view(held.state.tail.last_normal),
             "op": held.state.op().0,
+            "incomplete": held.is_incomplete,
         })
     });
     let problems = [found.promise.as_ref().err(), found.state.as_ref().err()];

@@ -36,7 +36,13 @@ pub struct Held {
     pub about: About,
     /// Its checkpoint and log.
     pub state: SavedState,
+    /// Whether its log may lack its last ops, since the replica crashed before it had synced them.
+    pub is_incomplete: bool,
 }
+
+/// What an operator has to know about [`Held::is_incomplete`].
+pub const INCOMPLETE: &str = "the replica crashed with unsynced writes, so its log may lack them. If it was the primary and its \
+    machine stayed up, start and stop it once: that moves them from shared memory into the log";
 
 /// Where a state comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,10 +109,11 @@ fn state(state_dir: &Path, promise: Option<&Promised>) -> Result<Held, String> {
             origin,
             about,
             state,
+            is_incomplete: false,
         })
     };
-    if let Some((about, state)) = log(state_dir, promise).map_err(damaged)? {
-        return held(Origin::Log, about, state);
+    if let Some(held) = log(state_dir, promise).map_err(damaged)? {
+        return Ok(held);
     }
     match open_stopped(Directory::new(state_dir)).map_err(damaged)? {
         Stopped::Valid(about, state) => return held(Origin::Stop, about, *state),
@@ -125,10 +132,7 @@ fn state(state_dir: &Path, promise: Option<&Promised>) -> Result<Held, String> {
     }
 }
 
-fn log(
-    state_dir: &Path,
-    promise: Option<&Promised>,
-) -> Result<Option<(About, SavedState)>, DiskError> {
+fn log(state_dir: &Path, promise: Option<&Promised>) -> Result<Option<Held>, DiskError> {
     let directory = journal::directory(state_dir);
     if !directory.exists() {
         return Ok(None);
@@ -152,5 +156,10 @@ fn log(
         saved: UnixTime(0),
     };
     let epoch = promise.epoch.as_deref();
-    Ok(Some((about, SavedState::of(found.stored, epoch))))
+    Ok(Some(Held {
+        origin: Origin::Log,
+        about,
+        is_incomplete: found.stored.is_incomplete(),
+        state: SavedState::of(found.stored, epoch),
+    }))
 }

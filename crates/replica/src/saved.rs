@@ -94,6 +94,8 @@ pub struct Saved {
     pub op: OpNumber,
     /// How many bytes it has.
     pub bytes: u64,
+    /// As [`inspect::Held::is_incomplete`], for the directory from which it was just saved.
+    pub is_incomplete: bool,
 }
 
 /// Saves the state of the group that has replicas at these addresses. It contains every op that was
@@ -140,7 +142,10 @@ pub fn save_directory(
         ));
     }
     let inspect::Held {
-        about, mut state, ..
+        about,
+        mut state,
+        is_incomplete,
+        ..
     } = found.state.map_err(|why| incomplete(&why))?;
     if let Some(before) = before {
         let first = state.checkpoint.op.next();
@@ -161,7 +166,11 @@ pub fn save_directory(
         saved: now(),
         ..about
     };
-    save_state(&about, &state, out, progress)
+    let saved = save_state(&about, &state, out, progress)?;
+    Ok(Saved {
+        is_incomplete,
+        ..saved
+    })
 }
 
 /// Writes a state as a backup file.
@@ -317,6 +326,7 @@ fn write(
         return check(&folder.join(name));
     }
     Ok(Saved {
+        is_incomplete: false,
         about: about.clone(),
         op: checkpoint.op,
         bytes: checkpoint.length,
@@ -340,6 +350,7 @@ pub fn check(path: &Path) -> Result<Saved, SavedError> {
     let (about, state) = open(path)?;
     let log = state.tail.entries.iter().map(|entry| entry.op.len() as u64);
     Ok(Saved {
+        is_incomplete: false,
         about,
         op: state.op(),
         bytes: state.checkpoint.content.length() + log.sum::<u64>(),
