@@ -47,6 +47,8 @@ pub const DISK_RESEND: u64 = 50 * MS;
 /// A disk that doesn't answer for so long hangs: far longer than a slow one takes, and than a view
 /// change does. In nanoseconds.
 pub const DISK_HANGS: u64 = 500 * MS;
+/// Turns are skipped for at most so many nanoseconds, so timers are hardly late.
+const SKIPPED: u64 = MS / 2;
 /// Rounds of one turn (acks that bring Prepares that bring acks) before the socket is looked at
 /// again.
 const ROUNDS: usize = 32;
@@ -276,6 +278,9 @@ impl<S: StateMachine> Driver<S> {
             self.look_at_disk(system)?;
             self.look_at_outvoted(system)?;
             let acked = self.give_acks(system)?;
+            if self.core.has_ops_to_execute() {
+                system.flush(&mut self.door);
+            }
             // A datagram or record that still waits may be the sign of life that a time-out is
             // about.
             if round == ROUNDS || !(readable || self.ring_left) {
@@ -296,6 +301,16 @@ impl<S: StateMachine> Driver<S> {
         }
         self.note_turn(system);
         Ok(())
+    }
+
+    /// Whether a thread that has woken only for its front's sockets may serve those without a turn.
+    #[must_use]
+    pub fn may_skip_turn(&self, now: Time) -> bool {
+        let is_recent = now < self.now.plus(SKIPPED);
+        is_recent
+            && self.gate.is_none()
+            && self.armed != Some(Armed::Backup)
+            && !self.is_delegating()
     }
 
     /// A primary's kernel needs the lease holders, and a backup's reads need the kernel's last op.

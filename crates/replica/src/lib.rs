@@ -41,7 +41,7 @@ pub use electrode_status::{
     StatusReport, UsageReport, query,
 };
 pub use error::RunError;
-pub use front::Front;
+pub use front::{EventFlags, Front};
 pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;

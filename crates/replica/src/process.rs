@@ -27,7 +27,8 @@ use electrode_parts::full_packet;
 use electrode_status::metrics;
 use electrode_transport::Streams;
 use electrode_vr::{
-    Config, Durability, Epoch, Limits, MAX_REPLICAS, Members, StateMachine, Status, Terms, Time,
+    Config, Durability, Epoch, IN_MEMORY, Limits, MAX_REPLICAS, Members, StateMachine, Status,
+    Terms, Time,
 };
 use electrode_wire::admission::Refusals;
 use electrode_wire::cipher::TRAILER_BYTES;
@@ -48,7 +49,7 @@ use crate::linux::{Linux, Outgoing, Streaming};
 use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
-use crate::reactor::{Reactor, Ready, Source};
+use crate::reactor::{CLIENT, Reactor, Ready, Source};
 use crate::role::RoleWatch;
 use crate::saved;
 use crate::socket::Socket;
@@ -276,7 +277,10 @@ impl<'m> Process<'m> {
     ///
     /// # Errors
     /// Its descriptor can't be watched.
-    pub fn with_front(mut self, front: Box<dyn Front + 'm>) -> Result<Self, RunError> {
+    pub fn with_front(mut self, mut front: Box<dyn Front + 'm>) -> Result<Self, RunError> {
+        let shared = self.reactor.share();
+        let shared = shared.map_err(RunError::system("duplicating an epoll"))?;
+        front.share_epoll(shared, CLIENT);
         let watched = self.reactor.watch(&[(front.as_fd(), Source::Front)]);
         watched.map_err(RunError::system("adding to an epoll"))?;
         self.front = Some(front);
@@ -516,13 +520,19 @@ impl<'m> Process<'m> {
             socket: ready.has(Source::Socket) || has_messages,
             disk: ready.has(Source::Disk) || ready.has(Source::Promise),
         };
-        if self.pauses.has_jumped(clock::now(), clock::wall()) {
+        let now = clock::now();
+        if self.pauses.has_jumped(now, clock::wall()) {
             self.driver.distrust_leases();
         }
-        self.driver.turn(&mut self.linux, for_driver)?;
+        if !ready.has_only(Source::Clients) || has_messages || !self.driver.may_skip_turn(now) {
+            self.driver.turn(&mut self.linux, for_driver)?;
+        }
         if let Some(front) = &mut self.front {
             if ready.has(Source::Front) {
                 front.on_readable();
+            }
+            for (id, flags) in self.reactor.take_clients() {
+                front.on_client(id, flags);
             }
             self.driver.serve(&mut self.linux, &mut **front)?;
         }
@@ -619,6 +629,10 @@ fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str)
     let terms = Terms::of(&options.limits, &options.timing)
         .with("app", app)
         .with("replicas", addresses(&options.replicas));
+    let terms = match options.durability {
+        Durability::Memory => terms.with(IN_MEMORY, "yes"),
+        Durability::Disk => terms,
+    };
     let settings = options.settings.iter();
     let terms = settings.fold(terms, |terms, (name, value)| terms.with(name, value));
     // Messages that the kernel copies and stores have to fit a packet of this interface.

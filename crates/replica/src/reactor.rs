@@ -12,6 +12,16 @@ use rustix::time::Timespec;
 use crate::calls::counted;
 use crate::clock::MS;
 
+/// The front's connections have their numbers plus this.
+pub(crate) const CLIENT: u64 = 1 << 63;
+
+/// Most events that are taken at a time.
+const EVENTS: usize = 512;
+
+/// Thousands of ready connections may be ahead of these sources in the epoll's queue. Then they count as readable.
+const URGENT: u64 =
+    Source::Socket as u64 | Source::Streams as u64 | Source::Disk as u64 | Source::Netlink as u64;
+
 /// A source that can be readable.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
@@ -34,10 +44,12 @@ pub(crate) enum Source {
     Promise = 128,
     /// The fast path is attached, or has failed to load.
     Loaded = 256,
-    /// The front's connections.
+    /// The front's own epoll.
     Front = 512,
     /// The streams between replicas.
     Streams = 1024,
+    /// The front's connections. They are edge-triggered.
+    Clients = 2048,
 }
 
 /// The sources that are readable.
@@ -47,6 +59,10 @@ pub(crate) struct Ready(u64);
 impl Ready {
     pub(crate) fn has(self, source: Source) -> bool {
         self.0 & source as u64 != 0
+    }
+
+    pub(crate) fn has_only(self, source: Source) -> bool {
+        self.0 == source as u64
     }
 }
 
@@ -61,7 +77,7 @@ impl Reactor {
     pub(crate) fn watching(sources: &[(BorrowedFd<'_>, Source)]) -> io::Result<Reactor> {
         let reactor = Reactor {
             epoll: epoll::create(CreateFlags::CLOEXEC)?,
-            events: Vec::with_capacity(16),
+            events: Vec::with_capacity(EVENTS),
         };
         reactor.watch(sources)?;
         Ok(reactor)
@@ -74,6 +90,19 @@ impl Reactor {
             epoll::add(&self.epoll, fd, data, EventFlags::IN)?;
         }
         Ok(())
+    }
+
+    /// Another descriptor of the epoll, for the front's connections.
+    pub(crate) fn share(&self) -> io::Result<OwnedFd> {
+        self.epoll.try_clone()
+    }
+
+    /// The connections that the last wait has found. They are reported only once, so this has to follow each wait that
+    /// returns [`Source::Clients`].
+    pub(crate) fn take_clients(&mut self) -> impl Iterator<Item = (u64, EventFlags)> {
+        let events = self.events.drain(..);
+        events
+            .filter_map(|Event { flags, data, .. }| Some((data.u64().checked_sub(CLIENT)?, flags)))
     }
 
     /// Waits at most `nanoseconds` (`None`: for ever) and returns the readable sources.
@@ -98,11 +127,13 @@ impl Reactor {
             Err(Errno::INTR) => return Ok(Ready::default()),
             Err(errno) => return Err(errno.into()),
         }
-        Ok(Ready(
-            self.events
-                .iter()
-                .fold(0, |ready, event| ready | event.data.u64()),
-        ))
+        let is_crowded = self.events.len() == self.events.capacity();
+        let assumed = if is_crowded { URGENT } else { 0 };
+        let sources = self.events.iter().map(|event| match event.data.u64() {
+            CLIENT.. => Source::Clients as u64,
+            source => source,
+        });
+        Ok(Ready(sources.fold(assumed, |ready, source| ready | source)))
     }
 }
 
@@ -123,6 +154,28 @@ mod tests {
             let ready = reactor.wait(None).unwrap();
             assert!(ready.has(Source::Stop) && !ready.has(Source::Socket));
         }
+    }
+
+    #[test]
+    fn a_crowd_of_connections_is_reported_once_and_hides_no_datagram() {
+        let mut reactor = Reactor::watching(&[]).unwrap();
+        let (shared, count) = (reactor.share().unwrap(), EVENTS as u64 + 1);
+        let add = |id| {
+            let ready = rustix::event::eventfd(1, rustix::event::EventfdFlags::CLOEXEC).unwrap();
+            let (data, flags) = (
+                EventData::new_u64(CLIENT + id),
+                EventFlags::IN | EventFlags::ET,
+            );
+            epoll::add(&shared, &ready, data, flags).unwrap();
+            ready
+        };
+        let _connections: Vec<_> = (0..count).map(add).collect();
+        assert!(reactor.wait(Some(0)).unwrap().has(Source::Socket));
+        let mut ids: Vec<_> = reactor.take_clients().map(|(id, _)| id).collect();
+        assert!(reactor.wait(Some(0)).unwrap().has_only(Source::Clients));
+        ids.extend(reactor.take_clients().map(|(id, _)| id));
+        assert!(ids.into_iter().eq(0..count));
+        assert_eq!(reactor.wait(Some(0)).unwrap(), Ready::default());
     }
 
     #[test]

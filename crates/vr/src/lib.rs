@@ -55,4 +55,4 @@ pub use replica::stored::{Backlog, Source, Stored, StoredCheckpoint, StoredError
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
 pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
-pub use terms::{FOUNDS, Past, Terms};
+pub use terms::{FOUNDS, IN_MEMORY, Past, Terms};

@@ -41,7 +41,7 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::{DIGESTS, FOUNDS, INCARNATIONS, LEASES, Past};
+use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past};
 
 use durability::Disk;
 pub use durability::stored;
@@ -133,6 +133,8 @@ struct Peer {
     knows_leases: Option<bool>,
     /// Whether its release knows adaptive durability; likewise.
     knows_receipts: Option<bool>,
+    /// Whether it has said that it is in memory mode. Its acknowledgements then say nothing about a disk.
+    is_in_memory: bool,
     /// The last renewal of this view between it and this replica.
     renewed: LifeSign,
     slow: leadership::slow_disks::SlowReport,
@@ -593,6 +595,7 @@ impl<S: StateMachine> Replica<S> {
             peer.knows_leases = Some(terms.has(LEASES));
             // One release has brought both.
             peer.knows_receipts = Some(terms.has(FOUNDS));
+            peer.is_in_memory = terms.has(IN_MEMORY);
         }
         match message {
             Message::Recovery(_) => {

@@ -25,6 +25,9 @@ pub(crate) const LEASES: &str = "leases";
 /// The setting by which a release says that a new group may begin above level 0 (protocol.md, rule 48).
 pub const FOUNDS: &str = "founds";
 
+/// The setting by which a replica says that it keeps no log on disk. The others don't name it.
+pub const IN_MEMORY: &str = "in_memory";
+
 /// The level at which a group has begun, in a Bootstrap. It is 0 where it isn't named.
 pub(crate) const FIRST_LEVEL: &str = "first_level";
 

@@ -296,6 +296,14 @@ impl electrode_replica::Front for Port {
         self.0.on_readable();
     }
 
+    fn share_epoll(&mut self, epoll: std::os::fd::OwnedFd, base: u64) {
+        self.0.share_epoll(epoll, base);
+    }
+
+    fn on_client(&mut self, id: u64, flags: electrode_replica::EventFlags) {
+        self.0.on_client(id, flags);
+    }
+
     fn has_users(&self) -> bool {
         self.0.has_users()
     }

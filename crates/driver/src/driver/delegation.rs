@@ -45,6 +45,11 @@ impl<S: StateMachine> Driver<S> {
         self.now < self.delegation.losses.paused_until
     }
 
+    /// Whether the kernel may have ordered ops that the core doesn't know.
+    pub(super) fn is_delegating(&self) -> bool {
+        self.delegation.open.is_some()
+    }
+
     /// Gives the core a request that the kernel could have answered, and admits its client.
     pub(super) fn take_from<Y: System<S>>(
         &mut self,

@@ -10,12 +10,13 @@ mod sockets;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use electrode_driver::Local;
 use electrode_store::cluster::CONFLICT;
 use electrode_vr::Time;
+use rustix::event::epoll::EventFlags;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::group::Front;
@@ -140,6 +141,17 @@ impl Server {
     /// Its descriptor is readable.
     pub fn on_readable(&mut self) {
         self.sockets.wait();
+        self.front.on_readable();
+    }
+
+    /// Adds later connections to the replica's epoll, each with its number plus `base`.
+    pub fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
+        self.sockets.share_epoll(epoll, base);
+    }
+
+    /// Takes the event of such a connection.
+    pub fn on_client(&mut self, id: u64, flags: EventFlags) {
+        self.sockets.on_changed(id, flags);
         self.front.on_readable();
     }
 

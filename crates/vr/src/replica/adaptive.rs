@@ -369,7 +369,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// The reply to a [`SyncRequest`] that is committed.
     pub(super) fn sync_reply(&self, SyncRequest(token): SyncRequest) -> Reply {
-        let reply = if !self.on_disk() {
+        let is_in_memory = |voter: ReplicaId| self.peers[voter.index()].is_in_memory;
+        let reply = if !self.on_disk() || self.members.voters().any(is_in_memory) {
             SyncReply::NoDisk
         } else if token != Token(self.latest_loss().0) && self.table.by_token(token).is_none() {
             SyncReply::NoSession

@@ -45,6 +45,8 @@ enum Listener {
 #[derive(Debug)]
 pub(super) struct Sockets {
     epoll: OwnedFd,
+    /// The replica's epoll, which then has the connections, and what is added to their numbers there.
+    shared: Option<(OwnedFd, u64)>,
     events: Events,
     listener: Option<Listener>,
     sentinel: Option<Listener>,
@@ -112,6 +114,7 @@ impl Sockets {
         }
         Ok(Sockets {
             epoll,
+            shared: None,
             events: Events(Vec::with_capacity(EVENTS)),
             listener,
             sentinel,
@@ -151,19 +154,26 @@ impl Sockets {
                 DATAGRAMS => self.has_datagrams = true,
                 TO_REPLICAS => self.to_replicas.1 = true,
                 TO_GROUPS => self.to_groups.iter_mut().for_each(Sessions::on_readable),
-                id => {
-                    let changed = Readiness::Changed {
-                        readable: flags.contains(EventFlags::IN),
-                        writable: flags.contains(EventFlags::OUT),
-                        hung_up: flags
-                            .intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR),
-                    };
-                    self.holds(id);
-                    self.ready.push_back((id, changed));
-                }
+                id => self.on_changed(id, flags),
             }
         }
         self.events.0 = events;
+    }
+
+    /// Later connections are added to this epoll.
+    pub(super) fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
+        self.shared = Some((epoll, base));
+    }
+
+    /// Takes a connection's event.
+    pub(super) fn on_changed(&mut self, id: u64, flags: EventFlags) {
+        let changed = Readiness::Changed {
+            readable: flags.contains(EventFlags::IN),
+            writable: flags.contains(EventFlags::OUT),
+            hung_up: flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR),
+        };
+        self.holds(id);
+        self.ready.push_back((id, changed));
     }
 
     fn accept(&mut self, is_sentinel: bool) {
@@ -205,7 +215,8 @@ impl Sockets {
         sockopt::set_tcp_keepcnt(&stream, 4)?;
         let id = self.last_id + 1;
         let flags = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
-        epoll::add(&self.epoll, &stream, EventData::new_u64(id), flags)?;
+        let (epoll, base) = (self.shared.as_ref()).map_or((&self.epoll, 0), |it| (&it.0, it.1));
+        epoll::add(epoll, &stream, EventData::new_u64(base + id), flags)?;
         self.last_id = id;
         self.streams.insert(id, (stream, tls));
         let opened = match is_sentinel {

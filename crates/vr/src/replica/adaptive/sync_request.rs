@@ -32,7 +32,7 @@ impl SyncRequest {
 pub enum SyncReply {
     /// The writes are on a quorum's disks.
     Synced,
-    /// The primary is in memory mode.
+    /// A voter is in memory mode.
     NoDisk,
     /// The session has ended, as all do when writes are lost.
     NoSession,
