@@ -107,6 +107,17 @@ fn restart(group: &mut Group) -> (u64, Option<u64>) {
     (count, group.wait_equal()[0].possible_loss_after_ms)
 }
 
+fn restart_in(group: &mut Group, index: usize, mode: &str) {
+    assert_eq!(group.terminate(index), Some(0));
+    if mode == "memory" {
+        fs::remove_dir_all(group.state_dir(index).join("log")).unwrap();
+    }
+    let mut arguments = group.launch_mut(index).arguments.iter_mut();
+    *arguments.find(|it| it.starts_with("--durability")).unwrap() = format!("--durability={mode}");
+    group.spawn(index);
+    group.wait_ready();
+}
+
 #[track_caller]
 fn expect_no_loss(group: &mut Group, acknowledged: u64) {
     let (count, loss) = restart(group);
@@ -227,12 +238,7 @@ fn a_group_changes_to_disk_mode_and_back_under_load_and_a_stop_leaves_nothing_un
         let acknowledged = under_load(group, |group| {
             for (mode, rule) in [("disk", "disks"), ("adaptive", "receipts")] {
                 for index in 0..3 {
-                    assert_eq!(group.terminate(index), Some(0));
-                    let mut arguments = group.launch_mut(index).arguments.iter_mut();
-                    *arguments.find(|it| it.starts_with("--durability")).unwrap() =
-                        format!("--durability={mode}");
-                    group.spawn(index);
-                    group.wait_ready();
+                    restart_in(group, index, mode);
                 }
                 wait_for_rule(group, rule);
             }
@@ -247,5 +253,51 @@ fn a_group_changes_to_disk_mode_and_back_under_load_and_a_stop_leaves_nothing_un
         );
         disks.iter().for_each(|disk| disk.cut_power().unwrap());
         expect_no_loss(group, acknowledged);
+    });
+}
+
+#[test]
+fn waitaof_counts_no_disk_while_a_voter_is_in_memory_mode() {
+    if is_skipped() {
+        return;
+    }
+    with_group(3, "none", |group, _| {
+        let backup = (group.primary() + 1) % 3;
+        for (mode, disks) in [("memory", 0), ("adaptive", 1)] {
+            restart_in(group, backup, mode);
+            let mut connection = connect(group, (backup + 1) % 3);
+            let () = connection.set("key", mode).unwrap();
+            let counts = redis::cmd("waitaof").arg(&[1, 1, 0]).query(&mut connection);
+            assert_eq!(counts, Ok((disks, disks)));
+        }
+    });
+}
+
+#[test]
+fn tools_name_an_incomplete_log_and_an_emptied_copy_does_not_complete_it() {
+    if is_skipped() {
+        return;
+    }
+    with_group(3, "none", |group, _| {
+        // A stalled machine may have cleared its flag just before the kill.
+        for _ in 0..10 {
+            let acknowledged = under_load(group, |group| kill_at_once(group, &group.live()));
+            for copy in fs::read_dir(group.shared_memory().unwrap()).unwrap() {
+                for file in fs::read_dir(copy.unwrap().path()).unwrap() {
+                    fs::write(file.unwrap().path(), "").unwrap();
+                }
+            }
+            let (directory, file) = (group.state_dir(0), group.config().with_extension("backup"));
+            let [directory, file] = [&directory, &file].map(|it| it.to_str().unwrap());
+            let _ = fs::remove_file(file);
+            let backup = ["backup", "--state-dir", directory, "--output", file];
+            let outputs = [&["inspect", directory][..], &backup].map(|it| expect(group, it, 0, ""));
+            let (count, loss) = restart(group);
+            if loss.is_some() {
+                return assert!(outputs.iter().all(|it| it.contains("unsynced writes")));
+            }
+            assert!(count >= acknowledged, "{count} of {acknowledged}");
+        }
+        panic!("no loss was reported");
     });
 }

@@ -37,9 +37,13 @@ impl Machines {
     }
 
     fn idle() -> Machines {
+        Machines::with(&[SMALL_LIMIT])
+    }
+
+    fn with(flags: &[&str]) -> Machines {
         has_own_shards();
         Machines {
-            lab: setup::idle(4, &launch(timeout_factor()).with(&[SMALL_LIMIT])),
+            lab: setup::idle(4, &launch(timeout_factor()).with(flags)),
             running: Default::default(),
         }
     }
@@ -189,6 +193,41 @@ fn a_shard_is_restarted_and_a_machine_is_replaced() {
     machines.wait_primaries([0, 2, 3]);
     machines.run("cluster check", "one owner");
     machines.count(3, 2);
+}
+
+#[test]
+fn all_processes_of_adaptive_shards_are_killed_at_once_and_lose_nothing() {
+    let mut machines = Machines::with(&[SMALL_LIMIT, "--durability=adaptive"]);
+    machines.configure(THREE, SHARDS);
+    (0..3).for_each(|it| machines.start(it));
+    machines.run("cluster check", "one owner");
+    machines.wait_primaries([0, 1, 2]);
+    let all = |machines: &Machines| (0..SHARDS).flat_map(|it| machines.reports(it)).collect();
+    let (mut client, mut rounds) = (Client::of(vec![machines.url(0, 0)]), 0);
+    let mut count = || {
+        rounds += 1;
+        (0..20).for_each(|key| assert_eq!(client.call::<u32>(&format!("incr key:{key}")), rounds));
+    };
+    let reports = wait_for("receipts in all shards", || {
+        count();
+        let reports: Vec<StatusReport> = all(&machines);
+        let by_receipts = reports.iter().filter(|it| it.commits_by == "receipts");
+        (by_receipts.count() == 3 * usize::from(SHARDS)).then_some(reports)
+    });
+    count();
+    reports
+        .iter()
+        .for_each(|it| signal(it.pid, Signal::SIGSTOP));
+    // The shards die with their supervisors.
+    machines.running = Default::default();
+    wait_until("their end", || !reports.iter().any(|it| is_running(it.pid)));
+
+    (0..3).for_each(|it| machines.start(it));
+    machines.run("wait-normal --all", "");
+    let mut client = Client::of(vec![machines.url(0, 0)]);
+    (0..20).for_each(|key| assert_eq!(client.call::<u32>(&format!("get key:{key}")), rounds));
+    let reports: Vec<StatusReport> = all(&machines);
+    assert!(reports.iter().all(|it| it.possible_loss_after_ms.is_none()));
 }
 
 #[test]
