@@ -5,10 +5,12 @@ import re
 import shlex
 import textwrap
 
-OPTIONS = "--durability disk --require-client-key --timeout-factor 10"
+PAGE_OPTIONS = "--durability adaptive --read-leases --require-client-key"
+OPTIONS = f"{PAGE_OPTIONS} --timeout-factor 10"
 GET = "electrode client --client-key-file /run/electrode/credentials/group-key --timeout 60 get greeting"
 start_all()
 page = replica0.succeed("cat /run/packages/images.md")
+assert PAGE_OPTIONS in page
 image = json.loads(replica0.succeed("cat /run/packages/image.json"))
 CONFIG = f"--config {image['configFile']}"
 
@@ -17,7 +19,7 @@ def commands(with_text: str) -> str:
     """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
     text = textwrap.dedent(block).replace("10.0.0.", "192.168.1.")
-    return text.replace("--durability disk --require-client-key", OPTIONS)
+    return text.replace(PAGE_OPTIONS, OPTIONS)
 
 
 def write(machine: object, path: str, text: str) -> None:

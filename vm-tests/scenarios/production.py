@@ -13,7 +13,7 @@ def commands(with_text: str) -> str:
     """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
     text = block.replace("10.0.0.%s:51510\\n' 1 2 3", "192.168.1.%s:51510\\n' 2 3 4").replace("eth0", "eth1")
-    text = text.replace("--durability disk", "--durability disk --timeout-factor 10")
+    text = text.replace("ELECTRODE_OPTIONS=", "ELECTRODE_OPTIONS=--timeout-factor 10 ")
     text = text.replace("10.0.0.1,IP:10.0.0.2,IP:10.0.0.3", "192.168.1.2,IP:192.168.1.3,IP:192.168.1.4")
     return f"bash -c {shlex.quote(text)} 2>&1"
 
