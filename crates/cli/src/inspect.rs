@@ -149,7 +149,8 @@ fn as_text(found: &Inspection) -> String {
             line("checkpoint", format!("op {}, {bytes}", state.checkpoint.op));
             line("last normal view", view(state.tail.last_normal));
             line("last op", state.op().to_string());
-            if *is_incomplete {
+            // A running replica has the dirty flag whenever it gives receipts.
+            if *is_incomplete && !found.running {
                 line("incomplete", INCOMPLETE.into());
             }
         }
@@ -179,7 +180,7 @@ fn as_json(found: &Inspection) -> Value {
             "checkpoint_bytes": held.state.checkpoint.content.length(),
             "last_normal": view(held.state.tail.last_normal),
             "op": held.state.op().0,
-            "incomplete": held.is_incomplete,
+            "incomplete": held.is_incomplete && !found.running,
         })
     });
     let problems = [found.promise.as_ref().err(), found.state.as_ref().err()];

@@ -281,7 +281,11 @@ fn tools_name_an_incomplete_log_and_an_emptied_copy_does_not_complete_it() {
     with_group(3, "none", |group, _| {
         // A stalled machine may have cleared its flag just before the kill.
         for _ in 0..10 {
-            let acknowledged = under_load(group, |group| kill_at_once(group, &group.live()));
+            let acknowledged = under_load(group, |group| {
+                let running = group.run(&["inspect", group.state_dir(0).to_str().unwrap()]);
+                assert!(!String::from_utf8_lossy(&running.stdout).contains("crashed"));
+                kill_at_once(group, &group.live());
+            });
             for copy in fs::read_dir(group.shared_memory().unwrap()).unwrap() {
                 for file in fs::read_dir(copy.unwrap().path()).unwrap() {
                     fs::write(file.unwrap().path(), "").unwrap();
