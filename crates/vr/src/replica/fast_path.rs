@@ -197,7 +197,7 @@ impl<S: StateMachine> Replica<S> {
             AfterFence::InstallCheckpoint(checkpoint) => {
                 self.install_checkpoint(*checkpoint);
             }
-            AfterFence::Refuse => {}
+            AfterFence::Refuse => self.rearm_below_soft_limit(),
             AfterFence::Receipts(gives) => {
                 self.give_receipts(gives);
                 self.arm();

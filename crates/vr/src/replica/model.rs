@@ -72,6 +72,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(transfer) = &mut self.transfer {
             (transfer.again_at, transfer.attempts) = (soon, 0);
             (transfer.steady, transfer.timed_since) = ((0, 0), None);
+            transfer.repeated_at = None;
         }
         self.state_round_trip = 0;
         self.recovery.again_at = soon;

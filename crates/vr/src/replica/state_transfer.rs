@@ -135,6 +135,8 @@ pub(super) struct Transfer<P: Pieces> {
     pub(super) again_at: Time,
     /// When the open question was first asked, if its answer is to show the round trip.
     pub(super) timed_since: Option<Time>,
+    /// When the open question was last repeated.
+    pub(super) repeated_at: Option<Time>,
 }
 
 /// Says that a replica shows a checkpoint that can't be restored.
@@ -240,6 +242,7 @@ impl<S: StateMachine> Replica<S> {
             attempts: 0,
             steady: (0, 0),
             timed_since: Some(self.now),
+            repeated_at: None,
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
@@ -356,6 +359,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         };
         transfer.attempts += 1;
+        transfer.repeated_at = Some(self.now);
         if transfer.from_backup && transfer.attempts >= BACKUP_ATTEMPTS {
             transfer.from = self.members.primary(transfer.view);
         }

@@ -404,12 +404,7 @@ fn slots_move_through_faults_on_both_sides_and_keep_their_history() {
 #[cfg(not(electrode_mutations))]
 #[test]
 fn pipelined_requests_keep_their_order_through_faults_and_limits() {
-    // This seed meets the known limit in docs/internals/fast-path.md, R6. Another one takes its place.
-    const LATE_ARMING: u64 = electrode_sim::ADAPTIVE_SEEDS + 2;
-    let run = |seed, programs: &Rc<Programs>| {
-        pipelines::run(seed + 100 * u64::from(seed == LATE_ARMING), programs)
-    };
-    run_seeds(30, run, &pipelines::KINDS);
+    run_seeds(30, pipelines::run, &pipelines::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]

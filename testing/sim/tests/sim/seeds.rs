@@ -382,11 +382,8 @@ fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
 fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
     let programs = programs();
     let cases = electrode_sim::Narrow::CASES.into_iter();
-    let cases = cases.flat_map(|narrow| {
-        // Seed 0 of `Far` meets the known limit in docs/internals/protocol.md, rule 44.
-        let first = u64::from(narrow == electrode_sim::Narrow::Far);
-        (first..first + electrode_testkit::cases(4).max(2)).map(move |seed| (narrow, seed))
-    });
+    let cases = cases
+        .flat_map(|narrow| (0..electrode_testkit::cases(4).max(2)).map(move |seed| (narrow, seed)));
     let failed = |(narrow, seed)| {
         let failure = electrode_sim::run_narrow_links(seed, narrow, &programs).err()?;
         Some(format!("{narrow:?}: {failure:?}\n"))
