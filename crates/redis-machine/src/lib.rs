@@ -13,12 +13,14 @@
 
 pub mod acl;
 pub mod clock;
+mod headroom;
 mod job;
 mod machine;
 pub mod scripts;
 pub mod settings;
 pub mod table;
 
+pub use headroom::Resident;
 pub use job::{Job, Workers};
 pub use machine::{Machine, Spools};
 

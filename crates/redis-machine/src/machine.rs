@@ -4,6 +4,7 @@
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::stopwatch::Stopwatch;
@@ -15,6 +16,7 @@ use electrode_vr::{
 };
 
 use crate::clock::ThreadClock;
+use crate::headroom::{Headroom, Resident};
 use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Resolved, Run};
@@ -39,6 +41,10 @@ struct Shared {
     defragmentation: RefCell<Defragmentation>,
     workers: Workers,
     thread_clock: Cell<Option<ThreadClock>>,
+    resident: Cell<Option<Resident>>,
+    /// With its start, while snapshots exist.
+    headroom: RefCell<Option<(Instant, Headroom)>>,
+    memory_waits: Cell<u64>,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
     /// Whether this replica's configuration lists other groups.
@@ -77,6 +83,9 @@ impl Machine {
             defragmentation: RefCell::default(),
             workers,
             thread_clock: Cell::default(),
+            resident: Cell::default(),
+            headroom: RefCell::default(),
+            memory_waits: Cell::default(),
             flags: Cell::default(),
             has_other_groups: Cell::default(),
             claims_all_slots: Cell::default(),
@@ -98,6 +107,37 @@ impl Machine {
     /// Makes the limit of scripts count processor time by this clock, instead of wall time.
     pub fn set_thread_clock(&self, clock: ThreadClock) {
         self.0.thread_clock.set(Some(clock));
+    }
+
+    /// Makes ops wait while snapshots take the process beyond its memory limit. The process must have no other store.
+    pub fn set_resident(&self, resident: Resident) {
+        self.0.resident.set(Some(resident));
+    }
+
+    /// How many ops have waited for that reason.
+    #[must_use]
+    pub fn memory_waits(&self) -> u64 {
+        self.0.memory_waits.get()
+    }
+
+    fn waits_for_memory(&self) -> bool {
+        // A long op has begun on a copy, which only its end frees.
+        if self.0.applying.borrow().is_some() {
+            return false;
+        }
+        let mut known = self.0.headroom.borrow_mut();
+        let resident = self.0.resident.get().filter(|_| self.store().has_clones());
+        let Some((resident, limit)) =
+            resident.and_then(|it| Some((it, self.stored_settings()?.memory_limit?)))
+        else {
+            *known = None;
+            return false;
+        };
+        let (start, headroom) = known.get_or_insert_with(|| (Instant::now(), Headroom::default()));
+        let was_waiting = headroom.is_waiting();
+        let waits = !headroom.admits(start.elapsed(), limit, resident);
+        (self.0.memory_waits).update(|count| count + u64::from(waits && !was_waiting));
+        waits
     }
 
     /// The same at a replica that was started with these flags.
@@ -355,6 +395,9 @@ impl StateMachine for Machine {
     }
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
+        if self.waits_for_memory() {
+            return false;
+        }
         let header = Header::read(op).map(|(header, _)| header);
         let Some(header) = header.filter(|header| header.marks.contains(Marks::LONG)) else {
             return true;

@@ -30,5 +30,5 @@ mod tests;
 
 pub use electrode_redis_machine::{Machine, REDIS_VERSION, Workers};
 pub use group::{Front, Readiness, Transport};
-pub use net::server::{Addresses, Server, StartError};
+pub use net::server::{Addresses, Server, StartError, resident_bytes};
 pub use service::{Files, Settings};

@@ -1,6 +1,6 @@
 //! Clients make everything grow that they can, at a full store. Each replica has a cgroup of 1.25 times its memory limit.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 
 use electrode_lab::{MemoryLimit, root_or_skip};
 use redis::{Commands as _, Connection, RedisResult, Value};
@@ -152,4 +152,53 @@ fn nothing_that_clients_make_grow_gets_a_replica_killed() {
     let () = connection.set("k", 1).unwrap();
     group.wait_equal();
     group.check_running().unwrap();
+}
+
+/// The peak of a process's resident memory.
+fn peak_bytes(pid: u32) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+    let kib = line.unwrap().split_whitespace().next().unwrap();
+    kib.parse::<u64>().unwrap() << 10
+}
+
+#[test]
+fn small_writes_during_a_snapshot_wait_at_the_memory_limit() {
+    const PIPELINE: usize = 200;
+    const HASHES: usize = 80_000;
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards],
+        "it fills a limit of its own at one process",
+    ) {
+        return;
+    }
+    let group = Group::start_with(&["--memory-limit-mib=256"]);
+    let (primary, backup) = (group.primary(), (group.primary() + 1) % 3);
+    let client = redis::Client::open(group.addresses.url(primary)).unwrap();
+    let set_all = |fields: &[(u8, String)]| {
+        let connection = &mut client.get_connection().unwrap();
+        for first in (0..HASHES).step_by(PIPELINE) {
+            let mut pipeline = redis::pipe();
+            (first..first + PIPELINE).for_each(|key| _ = pipeline.hset_multiple(key, fields));
+            pipeline.exec(connection).unwrap();
+        }
+    };
+    set_all(&[1, 2, 3, 4, 5, 6, 7, 8].map(|field| (field, "v".repeat(210))));
+    for index in [backup, primary] {
+        // This client reads nothing, so its snapshot stays. Each write of a few bytes then copies a whole hash.
+        let mut holder = group.addresses.stream(index);
+        holder.write_all(b"SYNC\r\n").unwrap();
+        assert_ne!(holder.read(&mut [0]).unwrap(), 0);
+        let waits = || group.metric(index, "store_memory_waits_total").unwrap();
+        let before = waits();
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| set_all(&[(0, index.to_string())]));
+            group.wait("ops to wait for memory", |_| waits() >= before + 3);
+            drop(holder);
+            writer.join().unwrap();
+        });
+        group.wait_equal();
+        let peak = peak_bytes(group.pid(index).unwrap());
+        assert!(peak < LIMIT / 3 * 4, "replica {index} took {peak} bytes");
+    }
 }

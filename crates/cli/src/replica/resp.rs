@@ -219,6 +219,7 @@ impl Front {
         machine.set_thread_clock(|| {
             Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
         });
+        machine.set_resident(electrode_redis_server::resident_bytes);
         let encrypted = self.tls.is_some();
         let reported = Reported {
             machine: machine.clone(),

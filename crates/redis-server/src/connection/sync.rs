@@ -5,9 +5,10 @@
 //! into a short queue. So a slow client costs only the old values that the clone keeps.
 
 use std::io::{self, ErrorKind, Write};
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
@@ -25,6 +26,9 @@ const CHUNKS: usize = 32;
 
 /// How often the queue is looked at while it is empty, in nanoseconds.
 const POLL: u64 = 1_000_000;
+
+/// A client that takes no chunk for so long loses its snapshot, which may be slowing writes. Redis's `repl-timeout` is the same.
+const PATIENCE: Duration = Duration::from_mins(1);
 
 const NO_REPLICAS: &str =
     "ERR Redis can't be a replica of this server: copy the data with redis-cli --rdb";
@@ -51,13 +55,21 @@ impl Write for Counter {
     }
 }
 
-struct Queue(SyncSender<Vec<u8>>);
+/// With the longest wait for room in it.
+struct Queue(SyncSender<Vec<u8>>, Duration);
 
 impl Write for Queue {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = &bytes[..bytes.len().min(FULL)];
-        let sent = self.0.send(chunk.to_vec()).or(Err(ErrorKind::BrokenPipe));
-        Ok(sent.map(|()| chunk.len())?)
+        let (length, begun) = (bytes.len().min(FULL), Instant::now());
+        let mut chunk = bytes[..length].to_vec();
+        loop {
+            chunk = match self.0.try_send(chunk) {
+                Ok(()) => return Ok(length),
+                Err(TrySendError::Full(chunk)) if begun.elapsed() < self.1 => chunk,
+                Err(_) => return Err(ErrorKind::BrokenPipe.into()),
+            };
+            thread::sleep(Duration::from_nanos(POLL));
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -135,8 +147,8 @@ impl Connection {
         let (store, wanted) = (service.machine.store().clone(), Arc::new(()));
         let ((sender, chunks), weak) = (sync_channel(CHUNKS), Arc::downgrade(&wanted));
         transfers.push(weak.clone());
-        // It only fails if the client has gone.
-        let work = move || drop(write(&store, weak, Queue(sender)));
+        // It only fails if the client has gone, or reads nothing.
+        let work = move || drop(write(&store, weak, Queue(sender, PATIENCE)));
         let thread = thread::Builder::new().name("sync".into()).spawn(work);
         thread.map_err(|error| format!("TRYAGAIN can't start a thread: {error}"))?;
         Ok(Transfer {
@@ -158,5 +170,19 @@ impl Connection {
             }
         }
         Some(Step::Flush)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_ends_if_its_client_takes_nothing() {
+        let (sender, chunks) = sync_channel(1);
+        let mut queue = Queue(sender, Duration::from_millis(5));
+        queue.write_all(b"first").unwrap();
+        assert!(queue.write_all(b"second").is_err());
+        assert_eq!(chunks.recv().unwrap(), b"first");
     }
 }

@@ -7,6 +7,8 @@ mod groups;
 mod handshakes;
 mod sockets;
 
+pub use defrag::resident_bytes;
+
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};

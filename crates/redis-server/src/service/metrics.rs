@@ -49,6 +49,11 @@ impl Service {
                 self.machine.defragmented_bytes(),
             ),
             (
+                "store_memory_waits_total",
+                "Ops that waited because a checkpoint or a backup file took the process to its memory limit.",
+                self.machine.memory_waits(),
+            ),
+            (
                 "store_full",
                 "1 while the store refuses writes that add data: at its quota or memory limit, or because of full disks.",
                 store.is_full().into(),

@@ -436,9 +436,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The disk has caught up: a backup fetches at once the ops that it didn't take.
-    fn take_what_was_refused(&mut self) {
-        if !self.disk.owed || self.disk_is_full() {
+    /// Whether a backup takes no more ops until its disk or its state machine has caught up.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.disk_is_full() || self.has_backlog()
+    }
+
+    /// Those have caught up: a backup fetches at once the ops that it didn't take.
+    pub(super) fn take_what_was_refused(&mut self) {
+        if !self.disk.owed || self.is_saturated() {
             return;
         }
         self.disk.owed = false;

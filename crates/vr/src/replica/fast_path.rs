@@ -313,7 +313,7 @@ impl<S: StateMachine> Replica<S> {
     /// Whether the log has more uncommitted ops than a working group can have, or more than may
     /// wait for the disk.
     pub(super) fn over_soft_limit(&self) -> bool {
-        self.disk_is_full() || self.log.op().0 - self.commit.0 > self.config.limits.uncommitted()
+        self.is_saturated() || self.log.op().0 - self.commit.0 > self.config.limits.uncommitted()
     }
 
     /// Ops in the ring are acknowledged and can't be refused. So the kernel is fenced while there

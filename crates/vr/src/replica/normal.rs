@@ -588,8 +588,8 @@ impl<S: StateMachine> Replica<S> {
                 self.ignore_prepare();
                 continue;
             }
-            if last > self.log.op() && self.disk_is_full() {
-                self.disk.refused = self.disk.refused.saturating_add(1);
+            if last > self.log.op() && self.is_saturated() {
+                self.disk.refused = (self.disk.refused).saturating_add(self.disk_is_full().into());
                 self.disk.owed = true;
                 self.ignore_prepare();
                 continue;

@@ -427,7 +427,7 @@ impl<S: StateMachine> Replica<S> {
             );
         }
         if transfer.target.is_some_and(|target| target.op > op) {
-            if self.disk_is_full() {
+            if self.is_saturated() {
                 // The next chunk is asked for when the disk has caught up: a question that comes
                 // twice is answered once.
                 self.disk.owed = true;

@@ -70,3 +70,26 @@ fn rule_14_the_log_stays_near_its_bytes_between_checkpoints() {
         );
     }
 }
+
+#[test]
+fn rule_38_a_paused_backup_with_a_memory_limit_bounds_its_log_and_fetches_the_rest_later() {
+    for (level, taken) in [(WITH_LIMIT, 10..30), (WITH_SETTINGS, 100..101)] {
+        let mut config = config(3, 1);
+        (config.limits.queue_bytes, config.limits.batch_ops) = (10_000, 64);
+        let mut backup = Bench::at_level(level, config, Start::Bootstrap(GROUP));
+        backup.replica.begin_with_sessions(SESSIONS);
+        backup.tick();
+        let long = "a".repeat(1000);
+        for op in 1..=100 {
+            let entry = entry(1, op, if op == 1 { SLOW.0 } else { &long });
+            backup.hear(0, prepare(0, op, op - 1, vec![entry]).into());
+        }
+        let op = backup.replica.op();
+        assert!(taken.contains(&op.0), "op {op} at level {level}");
+        let effects: Vec<_> = (0..SLOW.1).flat_map(|_| backup.flush()).collect();
+        assert!(!backup.replica.has_ops_to_execute());
+        if level == WITH_LIMIT {
+            assert_eq!(asked_state(&effects).1, op);
+        }
+    }
+}

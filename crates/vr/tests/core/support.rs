@@ -33,10 +33,17 @@ pub(crate) const TIMED: u32 = 7;
 /// A tape of this level has stored settings from the start.
 pub(crate) const WITH_SETTINGS: u32 = 8;
 
+/// The same with a memory limit, of which all shares are tiny.
+pub(crate) const WITH_LIMIT: u32 = 9;
+
+/// An op that is ready when it has been polled so many times.
+pub(crate) const SLOW: (&str, u32) = ("slow", 1000);
+
 /// Replies with the number of ops so far and the op.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
     ops: Vec<Vec<u8>>,
+    polls: u32,
     /// The highest level of operations that it knows.
     pub(crate) level: u32,
 }
@@ -71,6 +78,11 @@ impl StateMachine for Tape {
         Some(vec![(self.ops.len() + earlier.len()).to_string().into()])
     }
 
+    fn is_ready(&mut self, _: &Context, op: &[u8]) -> bool {
+        self.polls += 1;
+        op != SLOW.0.as_bytes() || self.polls >= SLOW.1
+    }
+
     fn is_read(&self, op: &[u8]) -> bool {
         op == b"?"
     }
@@ -97,8 +109,8 @@ impl StateMachine for Tape {
     }
 
     fn stored_settings(&self) -> Option<electrode_vr::StoredSettings> {
-        (self.level == WITH_SETTINGS).then_some(electrode_vr::StoredSettings {
-            memory_limit: None,
+        (self.level >= WITH_SETTINGS).then_some(electrode_vr::StoredSettings {
+            memory_limit: (self.level == WITH_LIMIT).then_some(1),
             level_of_xxh3: u32::MAX,
             since: OpNumber(0),
             replaces: &[],

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use crate::ids::{ClientId, OpNumber, Time};
 use crate::message::Entry;
 use crate::replica::Replica;
+use crate::replica::log::wire_bytes;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -89,13 +90,30 @@ impl<S: StateMachine> Replica<S> {
         !self.machine.is_ready(&context, &entry.op)
     }
 
+    /// Whether so many committed ops wait behind a paused one that a backup with a memory limit takes no more.
+    pub(in crate::replica) fn has_backlog(&self) -> bool {
+        let is_paused = self.paused && !self.is_primary();
+        let Some(most) = is_paused.then(|| self.unexecuted_bytes()).flatten() else {
+            return false;
+        };
+        let waiting = self.commit.0 + 2..=self.learned_commit.min(self.log.op()).0;
+        let mut entries = waiting.filter_map(|op| self.log.entry(OpNumber(op)));
+        let least = most / self.config.limits.uncommitted().max(1) as usize;
+        let mut bytes = 0;
+        entries.any(|entry| {
+            bytes += wire_bytes(entry).max(least);
+            bytes > most
+        })
+    }
+
     /// Goes on executing after a pause.
     pub(in crate::replica) fn end_pause(&mut self) {
         if !core::mem::take(&mut self.paused) || self.status != Status::Normal {
             return;
         }
         if !self.is_primary() {
-            return self.execute_what_is_ready();
+            self.execute_what_is_ready();
+            return self.take_what_was_refused();
         }
         // They are decided, so they are neither sent again nor a reason to resign.
         for flight in &mut self.primary.flights {

@@ -61,6 +61,13 @@ impl<S: StateMachine> Replica<S> {
         self.share_of_memory(UNDURABLE)
     }
 
+    /// The most bytes of committed ops that may wait for their execution; `None` without a memory limit. It is more
+    /// than the primary's window, which one Prepare may commit.
+    pub(in crate::replica) fn unexecuted_bytes(&self) -> Option<usize> {
+        let least = self.config.limits.queue_bytes.saturating_mul(2);
+        self.share_of_memory(KEPT).map(|bytes| bytes.max(least))
+    }
+
     /// The bounds of the log on disk.
     #[must_use]
     pub fn log_bounds(&self) -> LogBounds {
