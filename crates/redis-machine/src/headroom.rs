@@ -1,14 +1,14 @@
 //! Slows execution while a snapshot makes the process outgrow its memory limit (docs/internals/redis-port.md).
 //!
 //! A write copies the leaf that it shares with a snapshot, so 50 bytes of log can take 3 KiB of memory. No bound on the
-//! log covers that. So this compares resident memory with an allowance, which rises with time and has a ceiling.
+//! log covers that. So this compares resident memory with an allowance, which rises ever more slowly.
 
 use std::time::Duration;
 
 /// Returns the resident bytes of the process.
 pub type Resident = fn() -> Option<u64>;
 
-/// In percent of the limit: up to where memory grows freely, and the ceiling.
+/// In percent of the limit: up to where memory grows freely, and where it all but stops.
 const FREE: u64 = 90;
 const CEILING: u64 = 104;
 
@@ -19,10 +19,13 @@ const LEAST_ROOM: u64 = 16;
 /// limit at so many bytes a second.
 const SNAPSHOT_RATE: f64 = 512e6;
 
-/// No op waits for longer, since a slow client may hold a snapshot for any time.
-const LONGEST_WAIT: Duration = Duration::from_millis(500);
+/// Besides, so many bytes a second are allowed. So a slow snapshot doesn't stop the writes.
+const LEAST_RATE: f64 = 2e6;
 
-/// Resident memory is read at most so often, until it is beyond its allowance.
+/// One op may take far more than is allowed. The next one waits for so long at most.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// While memory grows freely, it is read at most so often.
 const PERIOD: Duration = Duration::from_millis(1);
 
 /// The state of one stretch of time during which snapshots exist. Times count from its start.
@@ -34,36 +37,32 @@ pub(crate) struct Headroom {
     next_reading: Duration,
     /// When memory first exceeded the free part.
     tight_since: Option<Duration>,
-    /// When the next op was first held back.
-    waits_since: Option<Duration>,
-    /// The memory at the end of the last longest wait. Only ops that add to it cause another wait.
-    tolerated: u64,
+    /// When the next op was first held back, and last.
+    wait: Option<(Duration, Duration)>,
+    /// What the longest waits haven't made up for.
+    forgiven: u64,
 }
 
 impl Headroom {
-    /// Whether the next op may execute now.
+    /// Whether the next op may execute now, and for how long it has waited since the last call.
     pub(crate) fn admits(
         &mut self,
         now: Duration,
         limit: u64,
         resident: impl FnOnce() -> Option<u64>,
-    ) -> bool {
-        if now >= self.next_reading || self.tolerated > 0 {
+    ) -> (bool, Duration) {
+        if now >= self.next_reading || self.tight_since.is_some() {
             (self.resident, self.next_reading) = (resident().unwrap_or(0), now + PERIOD);
         }
-        if self.resident > self.allowance(now, limit).max(self.tolerated) {
-            if now < *self.waits_since.get_or_insert(now) + LONGEST_WAIT {
-                return false;
-            }
-            self.tolerated = self.resident;
+        let (first, last) = self.wait.take().unwrap_or((now, now));
+        let allowance = self.allowance(now, limit).saturating_add(self.forgiven);
+        let excess = self.resident.saturating_sub(allowance);
+        if excess > 0 && now < first + LONGEST_WAIT {
+            self.wait = Some((first, now));
+        } else {
+            self.forgiven += excess;
         }
-        self.waits_since = None;
-        true
-    }
-
-    /// Whether the next op has been held back.
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.waits_since.is_some()
+        (self.wait.is_none(), now.saturating_sub(last))
     }
 
     fn allowance(&mut self, now: Duration, limit: u64) -> u64 {
@@ -72,10 +71,13 @@ impl Headroom {
             return free;
         }
         let room = (limit / 100).saturating_mul(CEILING).saturating_sub(free);
-        let tight = (now - *self.tight_since.get_or_insert(now)).as_secs_f64();
+        let since = *self.tight_since.get_or_insert(now);
+        let tight = now.saturating_sub(since).as_secs_f64();
         let earned = tight / (tight + limit as f64 / SNAPSHOT_RATE);
         let share = (1.0 + 3.0 * earned) / 4.0;
-        free.saturating_add((room.max(limit / LEAST_ROOM) as f64 * share) as u64)
+        free.saturating_add(
+            (room.max(limit / LEAST_ROOM) as f64 * share + LEAST_RATE * tight) as u64,
+        )
     }
 }
 
@@ -87,19 +89,22 @@ mod tests {
 
     /// An op of so many bytes is offered in each millisecond. Returns the memory at the end, the ops that have
     /// executed, and the longest wait in milliseconds.
-    fn run(mut resident: u64, op: u64, seconds: u64) -> (u64, u64, u64) {
-        let (mut headroom, mut ops, mut last, mut longest) = (Headroom::default(), 0, 0, 0);
-        for now in 0..seconds * 1000 {
-            if headroom.admits(Duration::from_millis(now), LIMIT, || Some(resident)) {
-                (resident, ops) = (resident + op, ops + 1);
-                (longest, last) = (longest.max(now - last), now);
+    fn run(mut resident: u64, op: u64, seconds: u64) -> (u64, u64, u128) {
+        let (mut headroom, mut ops) = (Headroom::default(), 0);
+        let (mut wait, mut longest) = (0, 0);
+        for now in (0..seconds * 1000).map(Duration::from_millis) {
+            let (admits, waited) = headroom.admits(now, LIMIT, || Some(resident));
+            wait += waited.as_millis();
+            longest = longest.max(wait);
+            if admits {
+                (resident, ops, wait) = (resident + op, ops + 1, 0);
             }
         }
         (resident, ops, longest)
     }
 
     #[test]
-    fn memory_stays_near_the_limit_and_no_op_waits_for_long() {
+    fn memory_stays_near_the_limit_and_an_op_waits_for_what_it_takes() {
         for (percent, op) in [
             (10, 1 << 20),
             (60, 300 << 10),
@@ -111,18 +116,22 @@ mod tests {
                 (LIMIT..LIMIT / 100 * 110).contains(&resident),
                 "{percent} %, {op}: {resident}"
             );
-            assert!(longest <= 501, "{percent} %, {op}: {longest}");
+            let most = u128::from(op) / 2000 + 1;
+            assert!((1..=most).contains(&longest), "{op}: {longest}");
         }
     }
 
     #[test]
-    fn after_an_op_that_took_too_much_only_the_next_one_waits() {
+    fn after_an_op_that_took_too_much_only_the_next_one_waits_for_long() {
         let mut headroom = Headroom::default();
-        let mut admits =
-            |ms, bytes| headroom.admits(Duration::from_millis(ms), LIMIT, || Some(bytes));
-        assert!(admits(0, LIMIT / 2) && !admits(1, 2 * LIMIT) && !admits(500, 2 * LIMIT));
-        assert!(admits(501, 2 * LIMIT) && admits(502, 2 * LIMIT));
-        assert!(!admits(502, 2 * LIMIT + 1));
+        let mut admits = |ms, bytes| {
+            headroom
+                .admits(Duration::from_millis(ms), LIMIT, || Some(bytes))
+                .0
+        };
+        assert!(admits(0, LIMIT / 2) && !admits(1, 2 * LIMIT) && !admits(1000, 2 * LIMIT));
+        assert!(admits(1001, 2 * LIMIT) && admits(1001, 2 * LIMIT));
+        assert!(!admits(1001, 2 * LIMIT + 1000) && admits(1002, 2 * LIMIT + 1000));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
@@ -44,7 +45,7 @@ struct Shared {
     resident: Cell<Option<Resident>>,
     /// With its start, while snapshots exist.
     headroom: RefCell<Option<(Instant, Headroom)>>,
-    memory_waits: Cell<u64>,
+    memory_wait: Arc<AtomicU64>,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
     /// Whether this replica's configuration lists other groups.
@@ -85,7 +86,7 @@ impl Machine {
             thread_clock: Cell::default(),
             resident: Cell::default(),
             headroom: RefCell::default(),
-            memory_waits: Cell::default(),
+            memory_wait: Arc::default(),
             flags: Cell::default(),
             has_other_groups: Cell::default(),
             claims_all_slots: Cell::default(),
@@ -114,10 +115,10 @@ impl Machine {
         self.0.resident.set(Some(resident));
     }
 
-    /// How many ops have waited for that reason.
+    /// For how many microseconds ops have waited for that reason. A thread that holds a snapshot can watch it.
     #[must_use]
-    pub fn memory_waits(&self) -> u64 {
-        self.0.memory_waits.get()
+    pub fn memory_wait(&self) -> &Arc<AtomicU64> {
+        &self.0.memory_wait
     }
 
     fn waits_for_memory(&self) -> bool {
@@ -134,10 +135,9 @@ impl Machine {
             return false;
         };
         let (start, headroom) = known.get_or_insert_with(|| (Instant::now(), Headroom::default()));
-        let was_waiting = headroom.is_waiting();
-        let waits = !headroom.admits(start.elapsed(), limit, resident);
-        (self.0.memory_waits).update(|count| count + u64::from(waits && !was_waiting));
-        waits
+        let (admits, waited) = headroom.admits(start.elapsed(), limit, resident);
+        (self.0.memory_wait).fetch_add(waited.as_micros() as u64, Relaxed);
+        !admits
     }
 
     /// The same at a replica that was started with these flags.

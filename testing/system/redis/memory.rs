@@ -163,7 +163,7 @@ fn peak_bytes(pid: u32) -> u64 {
 }
 
 #[test]
-fn small_writes_during_a_snapshot_wait_at_the_memory_limit() {
+fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends() {
     const PIPELINE: usize = 200;
     const HASHES: usize = 80_000;
     if setup::skips(
@@ -185,19 +185,18 @@ fn small_writes_during_a_snapshot_wait_at_the_memory_limit() {
     };
     set_all(&[1, 2, 3, 4, 5, 6, 7, 8].map(|field| (field, "v".repeat(210))));
     for index in [backup, primary] {
-        // This client reads nothing, so its snapshot stays. Each write of a few bytes then copies a whole hash.
+        // This client reads nothing, so its snapshot would stay. Each write of a few bytes then copies a whole hash.
         let mut holder = group.addresses.stream(index);
         holder.write_all(b"SYNC\r\n").unwrap();
         assert_ne!(holder.read(&mut [0]).unwrap(), 0);
-        let waits = || group.metric(index, "store_memory_waits_total").unwrap();
-        let before = waits();
-        std::thread::scope(|scope| {
-            let writer = scope.spawn(|| set_all(&[(0, index.to_string())]));
-            group.wait("ops to wait for memory", |_| waits() >= before + 3);
-            drop(holder);
-            writer.join().unwrap();
-        });
+        set_all(&[(0, index.to_string())]);
         group.wait_equal();
+        let waited = group.metric(index, "store_memory_wait_microseconds_total");
+        assert!(waited > Some(0), "replica {index}");
+        // The connection ends, with no more than its queues held.
+        let mut rest = Vec::new();
+        let _ = holder.read_to_end(&mut rest);
+        assert!(rest.len() < HASHES * 1000, "{} bytes", rest.len());
         let peak = peak_bytes(group.pid(index).unwrap());
         assert!(peak < LIMIT / 3 * 4, "replica {index} took {peak} bytes");
     }

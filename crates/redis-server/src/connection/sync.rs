@@ -2,13 +2,15 @@
 //! the connection ends.
 //!
 //! A thread writes a clone of the store twice: once to learn the length, which comes first, and once
-//! into a short queue. So a slow client costs only the old values that the clone keeps.
+//! into a short queue. So a slow client costs only the old values that the clone keeps. If those slow other
+//! clients, the snapshot ends.
 
 use std::io::{self, ErrorKind, Write};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use electrode_store::Kv;
 use electrode_store::answer::Answer;
@@ -27,8 +29,8 @@ const CHUNKS: usize = 32;
 /// How often the queue is looked at while it is empty, in nanoseconds.
 const POLL: u64 = 1_000_000;
 
-/// A client that takes no chunk for so long loses its snapshot, which may be slowing writes. Redis's `repl-timeout` is the same.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// A snapshot ends when ops have waited for memory for so many microseconds since its start.
+const MOST_MEMORY_WAIT: u64 = 1_000_000;
 
 const NO_REPLICAS: &str =
     "ERR Redis can't be a replica of this server: copy the data with redis-cli --rdb";
@@ -40,14 +42,39 @@ pub(super) struct Transfer {
     _wanted: Arc<()>,
 }
 
+/// Whether a snapshot goes on.
+#[derive(Clone)]
+struct Permit {
+    wanted: Weak<()>,
+    /// As [`Machine::memory_wait`](crate::Machine::memory_wait), and its value at the start.
+    memory_wait: (Arc<AtomicU64>, u64),
+}
+
+impl Permit {
+    fn check(&self) -> io::Result<()> {
+        let (now, before) = &self.memory_wait;
+        if now.load(Relaxed) - before > MOST_MEMORY_WAIT {
+            tracing::warn!(
+                "a client's SYNC ends, since its snapshot has taken this replica to its memory limit; repeat it when \
+                 clients write less, raise the limit, or use `electrode backup`"
+            );
+            return Err(ErrorKind::OutOfMemory.into());
+        }
+        Ok(self
+            .wanted
+            .upgrade()
+            .map(drop)
+            .ok_or(ErrorKind::BrokenPipe)?)
+    }
+}
+
 /// Counts bytes for as long as they are wanted.
-struct Counter(u64, Weak<()>);
+struct Counter(u64, Permit);
 
 impl Write for Counter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len() as u64;
-        let wanted = self.1.upgrade().ok_or(ErrorKind::BrokenPipe);
-        Ok(wanted.map(|_| bytes.len())?)
+        self.1.check().map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -55,18 +82,18 @@ impl Write for Counter {
     }
 }
 
-/// With the longest wait for room in it.
-struct Queue(SyncSender<Vec<u8>>, Duration);
+struct Queue(SyncSender<Vec<u8>>, Permit);
 
 impl Write for Queue {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (length, begun) = (bytes.len().min(FULL), Instant::now());
+        let length = bytes.len().min(FULL);
         let mut chunk = bytes[..length].to_vec();
         loop {
+            self.1.check()?;
             chunk = match self.0.try_send(chunk) {
                 Ok(()) => return Ok(length),
-                Err(TrySendError::Full(chunk)) if begun.elapsed() < self.1 => chunk,
-                Err(_) => return Err(ErrorKind::BrokenPipe.into()),
+                Err(TrySendError::Full(chunk)) => chunk,
+                Err(TrySendError::Disconnected(_)) => return Err(ErrorKind::BrokenPipe.into()),
             };
             thread::sleep(Duration::from_nanos(POLL));
         }
@@ -77,8 +104,8 @@ impl Write for Queue {
     }
 }
 
-fn write(store: &Kv, wanted: Weak<()>, mut queue: Queue) -> io::Result<()> {
-    let mut counter = Counter(0, wanted);
+fn write(store: &Kv, mut queue: Queue) -> io::Result<()> {
+    let mut counter = Counter(0, queue.1.clone());
     store.write_rdb(&mut counter)?;
     queue.write_all(format!("${}\r\n", counter.0).as_bytes())?;
     store.write_rdb(&mut queue)
@@ -147,8 +174,13 @@ impl Connection {
         let (store, wanted) = (service.machine.store().clone(), Arc::new(()));
         let ((sender, chunks), weak) = (sync_channel(CHUNKS), Arc::downgrade(&wanted));
         transfers.push(weak.clone());
-        // It only fails if the client has gone, or reads nothing.
-        let work = move || drop(write(&store, weak, Queue(sender, PATIENCE)));
+        let wait = service.machine.memory_wait();
+        let permit = Permit {
+            wanted: weak,
+            memory_wait: (Arc::clone(wait), wait.load(Relaxed)),
+        };
+        // After a failure the connection ends before the announced length.
+        let work = move || drop(write(&store, Queue(sender, permit)));
         let thread = thread::Builder::new().name("sync".into()).spawn(work);
         thread.map_err(|error| format!("TRYAGAIN can't start a thread: {error}"))?;
         Ok(Transfer {
@@ -170,19 +202,5 @@ impl Connection {
             }
         }
         Some(Step::Flush)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_ends_if_its_client_takes_nothing() {
-        let (sender, chunks) = sync_channel(1);
-        let mut queue = Queue(sender, Duration::from_millis(5));
-        queue.write_all(b"first").unwrap();
-        assert!(queue.write_all(b"second").is_err());
-        assert_eq!(chunks.recv().unwrap(), b"first");
     }
 }

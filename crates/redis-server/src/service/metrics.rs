@@ -49,9 +49,11 @@ impl Service {
                 self.machine.defragmented_bytes(),
             ),
             (
-                "store_memory_waits_total",
-                "Ops that waited because a checkpoint or a backup file took the process to its memory limit.",
-                self.machine.memory_waits(),
+                "store_memory_wait_microseconds_total",
+                "The time for which execution has paused because a snapshot took the process to its memory limit.",
+                self.machine
+                    .memory_wait()
+                    .load(std::sync::atomic::Ordering::Relaxed),
             ),
             (
                 "store_full",
