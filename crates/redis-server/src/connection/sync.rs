@@ -54,10 +54,6 @@ impl Permit {
     fn check(&self) -> io::Result<()> {
         let (now, before) = &self.memory_wait;
         if now.load(Relaxed) - before > MOST_MEMORY_WAIT {
-            tracing::warn!(
-                "a client's SYNC ends, since its snapshot has taken this replica to its memory limit; repeat it when \
-                 clients write less, raise the limit, or use `electrode backup`"
-            );
             return Err(ErrorKind::OutOfMemory.into());
         }
         Ok(self
@@ -180,7 +176,15 @@ impl Connection {
             memory_wait: (Arc::clone(wait), wait.load(Relaxed)),
         };
         // After a failure the connection ends before the announced length.
-        let work = move || drop(write(&store, Queue(sender, permit)));
+        let work = move || {
+            let written = write(&store, Queue(sender, permit));
+            if written.is_err_and(|error| error.kind() == ErrorKind::OutOfMemory) {
+                tracing::warn!(
+                    "a client's SYNC ends, since its snapshot has taken this replica to its memory limit; repeat it when \
+                     clients write less, raise the limit, or use `electrode backup`"
+                );
+            }
+        };
         let thread = thread::Builder::new().name("sync".into()).spawn(work);
         thread.map_err(|error| format!("TRYAGAIN can't start a thread: {error}"))?;
         Ok(Transfer {
