@@ -1,7 +1,8 @@
-//! Slows execution while a snapshot makes the process outgrow its memory limit (docs/internals/redis-port.md).
+//! Slows execution while a snapshot or fragmentation makes the process outgrow its memory limit (docs/internals/redis-port.md).
 //!
 //! A write copies the leaf that it shares with a snapshot, so 50 bytes of log can take 3 KiB of memory. No bound on the
 //! log covers that. So this compares resident memory with an allowance, which rises ever more slowly.
+//! The pauses also give defragmentation the time to keep up with the writes.
 
 use std::time::Duration;
 
@@ -12,14 +13,14 @@ pub type Resident = fn() -> Option<u64>;
 const FREE: u64 = 90;
 const CEILING: u64 = 104;
 
-/// A process that was large before the snapshot may still grow by one part in so many of the limit.
-const LEAST_ROOM: u64 = 16;
+/// A process that was already large may still grow by one part in so many of the limit.
+const LEAST_ROOM: u64 = 32;
 
 /// A quarter of the room is allowed at once. Half of the rest is allowed after the time that it takes to write the
 /// limit at so many bytes a second.
 const SNAPSHOT_RATE: f64 = 512e6;
 
-/// Besides, so many bytes a second are allowed. So a slow snapshot doesn't stop the writes.
+/// Besides, each second of waiting earns so many bytes. So a slow snapshot doesn't stop the writes.
 const LEAST_RATE: f64 = 2e6;
 
 /// One op may take far more than is allowed. The next one waits for so long at most.
@@ -28,7 +29,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// While memory grows freely, it is read at most so often.
 const PERIOD: Duration = Duration::from_millis(1);
 
-/// The state of one stretch of time during which snapshots exist. Times count from its start.
+/// The state of one stretch of time during which snapshots exist or defragmentation runs. Times count from its start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Headroom {
     /// The first measurement, and the latest one with its time.
@@ -39,8 +40,8 @@ pub(crate) struct Headroom {
     tight_since: Option<Duration>,
     /// When the next op was first held back, and last.
     wait: Option<(Duration, Duration)>,
-    /// What the longest waits haven't made up for.
-    forgiven: u64,
+    /// What waits have added to the allowance. It goes when the memory does.
+    overdraft: u64,
 }
 
 impl Headroom {
@@ -55,14 +56,14 @@ impl Headroom {
             (self.resident, self.next_reading) = (resident().unwrap_or(0), now + PERIOD);
         }
         let (first, last) = self.wait.take().unwrap_or((now, now));
-        let allowance = self.allowance(now, limit).saturating_add(self.forgiven);
-        let excess = self.resident.saturating_sub(allowance);
-        if excess > 0 && now < first + LONGEST_WAIT {
-            self.wait = Some((first, now));
-        } else {
-            self.forgiven += excess;
-        }
-        (self.wait.is_none(), now.saturating_sub(last))
+        let waited = now.saturating_sub(last);
+        let excess = self.resident.saturating_sub(self.allowance(now, limit));
+        self.overdraft = match now < first + LONGEST_WAIT {
+            true => excess.min(self.overdraft + (LEAST_RATE * waited.as_secs_f64()) as u64),
+            false => excess,
+        };
+        self.wait = (excess > self.overdraft).then_some((first, now));
+        (self.wait.is_none(), waited)
     }
 
     fn allowance(&mut self, now: Duration, limit: u64) -> u64 {
@@ -75,9 +76,7 @@ impl Headroom {
         let tight = now.saturating_sub(since).as_secs_f64();
         let earned = tight / (tight + limit as f64 / SNAPSHOT_RATE);
         let share = (1.0 + 3.0 * earned) / 4.0;
-        free.saturating_add(
-            (room.max(limit / LEAST_ROOM) as f64 * share + LEAST_RATE * tight) as u64,
-        )
+        free.saturating_add((room.max(limit / LEAST_ROOM) as f64 * share) as u64)
     }
 }
 
@@ -116,7 +115,7 @@ mod tests {
                 (LIMIT..LIMIT / 100 * 110).contains(&resident),
                 "{percent} %, {op}: {resident}"
             );
-            let most = u128::from(op) / 2000 + 1;
+            let most = u128::from(op) / 2000 + 2;
             assert!((1..=most).contains(&longest), "{op}: {longest}");
         }
     }

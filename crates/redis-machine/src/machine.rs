@@ -43,7 +43,8 @@ struct Shared {
     workers: Workers,
     thread_clock: Cell<Option<ThreadClock>>,
     resident: Cell<Option<Resident>>,
-    /// With its start, while snapshots exist.
+    is_defragmenting: Cell<bool>,
+    /// With its start, while snapshots exist or defragmentation runs.
     headroom: RefCell<Option<(Instant, Headroom)>>,
     memory_wait: Arc<AtomicU64>,
     /// This replica's flags, which the group gets if this primary stores the first settings.
@@ -85,6 +86,7 @@ impl Machine {
             workers,
             thread_clock: Cell::default(),
             resident: Cell::default(),
+            is_defragmenting: Cell::default(),
             headroom: RefCell::default(),
             memory_wait: Arc::default(),
             flags: Cell::default(),
@@ -110,7 +112,7 @@ impl Machine {
         self.0.thread_clock.set(Some(clock));
     }
 
-    /// Makes ops wait while snapshots take the process beyond its memory limit. The process must have no other store.
+    /// Makes ops wait while snapshots or fragmentation take the process beyond its memory limit. The process must have no other store.
     pub fn set_resident(&self, resident: Resident) {
         self.0.resident.set(Some(resident));
     }
@@ -127,7 +129,9 @@ impl Machine {
             return false;
         }
         let mut known = self.0.headroom.borrow_mut();
-        let resident = self.0.resident.get().filter(|_| self.store().has_clones());
+        // Only these two give memory back while ops wait.
+        let may_shrink = self.0.is_defragmenting.get() || self.store().has_clones();
+        let resident = self.0.resident.get().filter(|_| may_shrink);
         let Some((resident, limit)) =
             resident.and_then(|it| Some((it, self.stored_settings()?.memory_limit?)))
         else {
@@ -197,8 +201,10 @@ impl Machine {
 
     /// As [`Kv::defragment`].
     pub fn defragment(&self, bytes: usize) -> bool {
-        self.store_mut()
-            .defragment(&mut self.0.defragmentation.borrow_mut(), bytes)
+        let pass = &mut self.0.defragmentation.borrow_mut();
+        let is_over = self.store_mut().defragment(pass, bytes);
+        self.0.is_defragmenting.set(!is_over);
+        is_over
     }
 
     /// The bytes that this has moved.

@@ -50,7 +50,7 @@ impl Service {
             ),
             (
                 "store_memory_wait_microseconds_total",
-                "The time for which execution has paused because a snapshot took the process to its memory limit.",
+                "The time for which execution has paused because a snapshot or fragmentation took the process to its memory limit.",
                 self.machine
                     .memory_wait()
                     .load(std::sync::atomic::Ordering::Relaxed),

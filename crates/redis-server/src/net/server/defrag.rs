@@ -21,6 +21,9 @@ const REST: (u64, u64) = (9, 10_000_000_000);
 /// A change of memory matters from one part in so many, and so many bytes.
 const NOTABLE: (u64, u64) = (16, 2 << 20);
 
+/// The same part near the memory limit.
+const NOTABLE_NEAR_LIMIT: u64 = 48;
+
 /// The process's resident memory and the store's footprint.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
@@ -30,9 +33,13 @@ struct Sizes {
 
 impl Sizes {
     /// Whether pages may have become sparse since an earlier time. A steady load costs no passes.
-    fn differ_from(self, earlier: Sizes) -> bool {
-        let differ =
-            |one: u64, other: u64| one.abs_diff(other) > (other / NOTABLE.0).max(NOTABLE.1);
+    fn differ_from(self, earlier: Sizes, is_urgent: bool) -> bool {
+        let part = if is_urgent {
+            NOTABLE_NEAR_LIMIT
+        } else {
+            NOTABLE.0
+        };
+        let differ = |one: u64, other: u64| one.abs_diff(other) > (other / part).max(NOTABLE.1);
         differ(self.resident, earlier.resident) || differ(self.footprint, earlier.footprint)
     }
 }
@@ -84,7 +91,7 @@ impl Defragmenter {
             .is_some_and(|most| sizes.resident > most + most / 4);
         let rests =
             now < self.rests_until && !self.is_urgent && sizes.footprint >= self.known.footprint;
-        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known) {
+        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, self.is_urgent) {
             (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
         }
     }
