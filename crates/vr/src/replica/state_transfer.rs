@@ -511,7 +511,12 @@ impl<S: StateMachine> Replica<S> {
         }
         let above = !transfer.staged.is_empty() || transfer.checkpoint.is_some();
         if after.digest != transfer.digest && !above {
-            return self.save_lost_ops(after.op);
+            let (purpose, target) = (transfer.purpose, transfer.target);
+            self.save_lost_ops(after.op);
+            if after.op > self.commit {
+                self.begin_transfer(purpose, from, view, target);
+            }
+            return;
         }
         if after.digest != transfer.digest {
             return self.restart_transfer("another log than it showed before");
@@ -627,6 +632,9 @@ impl<S: StateMachine> Replica<S> {
         if self.fetched_bytes().is_none_or(|it| it.1 == offset) {
             self.time_answer();
         }
+        if self.asks_after_known_commit(op) {
+            return;
+        }
         // Only the primary can slow the writers.
         let needs_primary = self.fetches_again(op);
         let Some(transfer) = &mut self.transfer else {
@@ -703,6 +711,31 @@ impl<S: StateMachine> Replica<S> {
         }
         self.note_chunk(op);
         self.after_chunk(length);
+    }
+
+    /// A checkpoint of a later op doesn't show whether the group has the last op that the disk knows as committed
+    /// (rule 43). The source's log may show that, so this asks for the log after that op. Returns whether it has asked.
+    fn asks_after_known_commit(&mut self, offered: OpNumber) -> bool {
+        let is_first_answer = |it: &Transfer<S::Snapshot>| {
+            it.purpose != Purpose::CatchUp && it.end == it.base && it.known_checkpoint().is_none()
+        };
+        let known = self.disk.committed.filter(|known| {
+            let transfer = self.transfer.as_ref();
+            transfer.is_some_and(|it| is_first_answer(it) && it.end < known.op)
+                && known.op < offered
+                && self.log.digest_at(known.op) == Some(known.digest)
+        });
+        let Some(known) = known.filter(|_| !self.has_lost_ops()) else {
+            return false;
+        };
+        let nonce = self.fresh_nonce();
+        if let Some(transfer) = &mut self.transfer {
+            (transfer.end, transfer.base, transfer.digest) = (known.op, known.op, known.digest);
+            (transfer.nonce, transfer.attempts) = (nonce, 0);
+            transfer.target.take_if(|target| target.op < known.op);
+        }
+        self.ask_state();
+        true
     }
 
     /// Asks for the next chunks, or goes on with the whole checkpoint.

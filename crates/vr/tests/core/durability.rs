@@ -1,6 +1,6 @@
 //! Disk mode: the steps that wait for the disk, and the start of a replica from its disk.
 
-use electrode_vr::message::{GetState, StartViewChange};
+use electrode_vr::message::{CheckpointChunk, GetState, StartViewChange};
 use electrode_vr::{
     Config, Digest, Durability, Effect, FastPathCommand, FastPathEvent, Input, LifeSign, Message,
     Nonce, OpNumber, Promise, Replica, Stored, View, Write,
@@ -522,5 +522,44 @@ fn rule_43_committed_ops_that_a_view_lacks_are_saved_before_the_log_is_cut() {
             backup.hear(1, start_view(1, 1, &log[..1]));
         }
         assert_eq!(backup.replica.op(), OpNumber(1));
+    }
+}
+
+#[test]
+fn rule_43_a_later_checkpoint_is_taken_only_after_the_logs_were_compared() {
+    let log = entries(&["a", "b", "c"]);
+    for (second, is_lost) in [("b", false), ("x", true)] {
+        let theirs = entries(&["a", second, "y", "z"]);
+        let mut disk = stored([enter(0, 0, &[]), append(0, 0, &log)]);
+        disk.set_committed(Some(log_end(&log[..2])));
+        let mut backup = restored(on_disk(3, 2), 0, disk);
+        backup.tick();
+        let (nonce, after) = asked_state(&backup.hear(1, start_view(1, 4, &theirs)));
+        assert_eq!(after, OpNumber(0));
+        let offer = |nonce| {
+            Message::CheckpointChunk(CheckpointChunk {
+                view: View(1),
+                nonce,
+                op: OpNumber(4),
+                log_digest: log_end(&theirs).digest,
+                digest: Digest(2),
+                total: 100,
+                offset: 0,
+                bytes: vec![0; 4],
+            })
+        };
+        let (next, after) = asked_state(&backup.hear(1, offer(nonce)));
+        assert_eq!(after, OpNumber(2));
+        assert_eq!(backup.hear(1, offer(nonce)), [], "a duplicate");
+        let effects = backup.hear(1, new_state(1, next, 2, &theirs, 4));
+        let saves = |effect: &Effect| matches!(effect, Effect::SaveOutvoted(..));
+        assert_eq!(effects.iter().any(saves), is_lost);
+        if is_lost {
+            let (last, after) = asked_state(&effects);
+            assert_eq!(after, OpNumber(0));
+            backup.step(Input::OutvotedSaved);
+            backup.hear(1, new_state(1, last, 0, &theirs, 4));
+        }
+        assert_eq!(backup.replica.op(), OpNumber(4));
     }
 }
