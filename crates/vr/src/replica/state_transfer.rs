@@ -512,6 +512,7 @@ impl<S: StateMachine> Replica<S> {
         let above = !transfer.staged.is_empty() || transfer.checkpoint.is_some();
         if after.digest != transfer.digest && !above {
             let (purpose, target) = (transfer.purpose, transfer.target);
+            let from = if transfer.from_backup { primary } else { from };
             self.save_lost_ops(after.op);
             if after.op > self.commit {
                 self.begin_transfer(purpose, from, view, target);
