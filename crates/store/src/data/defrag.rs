@@ -21,10 +21,10 @@ const PAGES: [(usize, usize); 3] = [
 ];
 
 /// A page is sparse below so many percent. One without room for another allocation has more.
-const SPARSE: usize = 86;
+const SPARSE: usize = 92;
 
 /// Nothing is moved if that would free less than one part in so many.
-const WORTHWHILE: u64 = 24;
+const WORTHWHILE: u64 = 48;
 
 /// Visiting an allocation takes as long as copying so many bytes.
 const VISIT: usize = 512;

@@ -21,8 +21,14 @@ const REST: (u64, u64) = (9, 10_000_000_000);
 /// A change of memory matters from one part in so many, and so many bytes.
 const NOTABLE: (u64, u64) = (16, 2 << 20);
 
-/// The same part near the memory limit.
-const NOTABLE_NEAR_LIMIT: u64 = 48;
+/// The same part near the memory limit, and after a load of writes.
+const SLIGHT: u64 = 48;
+
+/// After so many checks without a change of the store, nobody writes.
+const QUIET_CHECKS: u32 = 3;
+
+/// So many passes then need no rest, if there was a change for every so many bytes of the footprint since the last such passes.
+const EAGER: (u32, u64) = (3, 4096);
 
 /// The process's resident memory and the store's footprint.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,14 +39,39 @@ struct Sizes {
 
 impl Sizes {
     /// Whether pages may have become sparse since an earlier time. A steady load costs no passes.
-    fn differ_from(self, earlier: Sizes, is_urgent: bool) -> bool {
-        let part = if is_urgent {
-            NOTABLE_NEAR_LIMIT
-        } else {
-            NOTABLE.0
-        };
+    fn differ_from(self, earlier: Sizes, part: u64) -> bool {
         let differ = |one: u64, other: u64| one.abs_diff(other) > (other / part).max(NOTABLE.1);
         differ(self.resident, earlier.resident) || differ(self.footprint, earlier.footprint)
+    }
+}
+
+/// Finds the end of a load of writes.
+#[derive(Debug, Default)]
+struct Lull {
+    /// The store's last change, and the number of checks since.
+    change: u64,
+    checks: u32,
+    /// The last change of the last load, and how many passes that still allows.
+    load_ended: u64,
+    passes: u32,
+}
+
+impl Lull {
+    /// Takes the store's state at a check. Returns whether a pass may start without a rest.
+    fn allows_pass(&mut self, change: u64, footprint: u64) -> bool {
+        if std::mem::replace(&mut self.change, change) != change {
+            self.checks = 0;
+        }
+        self.checks = self.checks.saturating_add(1);
+        let is_quiet = self.checks > QUIET_CHECKS;
+        if is_quiet && change.abs_diff(self.load_ended) > footprint / EAGER.1 {
+            (self.load_ended, self.passes) = (change, EAGER.0);
+        }
+        is_quiet && self.passes > 0
+    }
+
+    fn count_pass(&mut self) {
+        self.passes = self.passes.saturating_sub(1);
     }
 }
 
@@ -55,6 +86,7 @@ pub(super) struct Defragmenter {
     rests_until: Time,
     /// At the start of the last pass. So one that has freed much is followed by another.
     known: Sizes,
+    lull: Lull,
 }
 
 impl Defragmenter {
@@ -89,10 +121,12 @@ impl Defragmenter {
         self.is_urgent = store
             .most_footprint()
             .is_some_and(|most| sizes.resident > most + most / 4);
-        let rests =
-            now < self.rests_until && !self.is_urgent && sizes.footprint >= self.known.footprint;
-        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, self.is_urgent) {
+        let is_eager = self.lull.allows_pass(store.changes(), sizes.footprint) || self.is_urgent;
+        let rests = now < self.rests_until && !is_eager && sizes.footprint >= self.known.footprint;
+        let part = if is_eager { SLIGHT } else { NOTABLE.0 };
+        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, part) {
             (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
+            self.lull.count_pass();
         }
     }
 
@@ -108,4 +142,26 @@ pub fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_few_passes_after_many_writes_need_no_rest() {
+        const FOOTPRINT: u64 = 1000 * EAGER.1;
+        let mut lull = Lull::default();
+        let mut passes = |changes: &mut dyn Iterator<Item = u64>| {
+            let mut starts = |change| {
+                let starts = lull.allows_pass(change, FOOTPRINT);
+                starts.then(|| lull.count_pass())
+            };
+            changes.filter_map(&mut starts).count()
+        };
+        assert_eq!(passes(&mut (0..5000)), 0, "under writes");
+        assert_eq!(passes(&mut [5000; 100].into_iter()), 3);
+        assert_eq!(passes(&mut [5900; 100].into_iter()), 0, "few writes");
+        assert_eq!(passes(&mut [6100; 100].into_iter()), 3);
+    }
 }
