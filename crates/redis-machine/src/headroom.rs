@@ -66,6 +66,11 @@ impl Headroom {
         (self.wait.is_none(), waited)
     }
 
+    /// The op was executed. A view change does that without asking.
+    pub(crate) fn end_wait(&mut self) {
+        self.wait = None;
+    }
+
     fn allowance(&mut self, now: Duration, limit: u64) -> u64 {
         let free = (limit / 100 * FREE).max(*self.first.get_or_insert(self.resident));
         if self.resident <= free {
@@ -131,6 +136,16 @@ mod tests {
         assert!(admits(0, LIMIT / 2) && !admits(1, 2 * LIMIT) && !admits(1000, 2 * LIMIT));
         assert!(admits(1001, 2 * LIMIT) && admits(1001, 2 * LIMIT));
         assert!(!admits(1001, 2 * LIMIT + 1000) && admits(1002, 2 * LIMIT + 1000));
+    }
+
+    #[test]
+    fn the_time_after_an_op_that_executed_unasked_is_no_wait() {
+        let mut headroom = Headroom::default();
+        headroom.admits(Duration::ZERO, LIMIT, || Some(LIMIT / 2));
+        assert!(!headroom.admits(PERIOD, LIMIT, || Some(2 * LIMIT)).0);
+        headroom.end_wait();
+        let (_, waited) = headroom.admits(60 * LONGEST_WAIT, LIMIT, || Some(2 * LIMIT));
+        assert_eq!(waited, Duration::ZERO);
     }
 
     #[test]

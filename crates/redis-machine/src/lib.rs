@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
+mod allocated;
 pub mod clock;
 mod headroom;
 mod job;

@@ -16,6 +16,7 @@ use electrode_vr::{
     Context, Credit, Payload, RestoreError, SplitMix64, StateMachine, StoredSettings,
 };
 
+use crate::allocated::Allocated;
 use crate::clock::ThreadClock;
 use crate::headroom::{Headroom, Resident};
 use crate::job::{Job, Workers};
@@ -40,6 +41,7 @@ pub struct Machine(Rc<Shared>);
 struct Shared {
     store: RefCell<Kv>,
     defragmentation: RefCell<Defragmentation>,
+    allocated: RefCell<Allocated>,
     workers: Workers,
     thread_clock: Cell<Option<ThreadClock>>,
     resident: Cell<Option<Resident>>,
@@ -83,6 +85,7 @@ impl Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
             defragmentation: RefCell::default(),
+            allocated: RefCell::default(),
             workers,
             thread_clock: Cell::default(),
             resident: Cell::default(),
@@ -203,6 +206,9 @@ impl Machine {
     pub fn defragment(&self, bytes: usize) -> bool {
         let pass = &mut self.0.defragmentation.borrow_mut();
         let is_over = self.store_mut().defragment(pass, bytes);
+        let (sum, footprint) = (pass.allocated_bytes(), self.store().footprint());
+        let mut allocated = self.0.allocated.borrow_mut();
+        allocated.after_step(sum, footprint, is_over);
         self.0.is_defragmenting.set(!is_over);
         is_over
     }
@@ -213,11 +219,10 @@ impl Machine {
         self.0.defragmentation.borrow().moved_bytes()
     }
 
-    /// The bytes of the store's allocations, as this has last counted them. Until then it is the footprint.
+    /// The bytes of the store's allocations: the last sum of a pass, which follows the footprint until the next one.
     #[must_use]
     pub fn allocated_bytes(&self) -> u64 {
-        let counted = self.0.defragmentation.borrow().allocated_bytes();
-        counted.unwrap_or_else(|| self.store().footprint())
+        self.0.allocated.borrow().at(self.store().footprint())
     }
 
     /// Whether the group's setting `read-leases` is `all`.
@@ -287,6 +292,9 @@ impl Machine {
         let applying = self.0.applying.take();
         self.0.resolving.take();
         self.forget_facts();
+        if let Some((_, headroom)) = &mut *self.0.headroom.borrow_mut() {
+            headroom.end_wait();
+        }
         let result = match applying.filter(|((known, _), _)| known == context) {
             None => apply(&mut self.store_mut()),
             Some((_, job)) => {
