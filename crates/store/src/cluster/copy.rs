@@ -106,7 +106,7 @@ impl Kv {
     #[must_use]
     pub fn size_of(&self, slots: &Ranges) -> Size {
         let keys = slots.iter().flat_map(|range| self.space.names_in(range));
-        let entries = keys.filter_map(|key| self.space.database(0).stored(key));
+        let entries = keys.filter_map(|key| self.space.database(0).stored(&key));
         entries.fold(Size::default(), |sum, entry| Size {
             bytes: sum.bytes + entry.bytes(),
             footprint: sum.footprint + self.space.estimate().of(&entry),
@@ -170,9 +170,10 @@ impl Copier {
         let before = std::mem::replace(&mut self.seen, store.clone());
         let (old, new) = (before.space.database(0), store.space.database(0));
         (old.entries()).compare(new.entries(), COMPARED, is_same, |entry| {
-            let is_taken = |cursor| new.names().order_of(entry.key) < cursor;
-            if self.slots.contains(slot_of(entry.key)) && self.cursor.is_none_or(is_taken) {
-                self.changed.insert(entry.key.into());
+            let key = &*entry.key.whole();
+            let is_taken = |cursor| new.names().order_of(key) < cursor;
+            if self.slots.contains(slot_of(key)) && self.cursor.is_none_or(is_taken) {
+                self.changed.insert(key.into());
             }
         })
     }
@@ -310,12 +311,12 @@ impl Copier {
             let keys = names.starting_at(start);
             for key in keys.take_while(|key| slot_of(key) <= *range.end()) {
                 // Keys that the cursor can't tell apart stay together.
-                let order = names.order_of(key);
+                let order = names.order_of(&key);
                 if last.replace(order) != Some(order) && self.round.len() >= STRIDE {
                     self.cursor = Some(order);
                     return self.round.pop_front();
                 }
-                self.round.push_back(key.into());
+                self.round.push_back((*key).into());
             }
         }
         self.round.pop_front()

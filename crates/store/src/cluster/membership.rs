@@ -78,7 +78,8 @@ impl Keyspace {
                 "database {db} has keys, and a cluster has only database 0: move or delete them"
             )));
         }
-        let mut slots = (self.database(0).entries().iter()).map(|entry| slot_of(entry.key));
+        let mut slots =
+            (self.database(0).entries().iter()).map(|entry| slot_of(&entry.key.whole()));
         match slots.find(|slot| map.owner(*slot) != shard) {
             None => Ok(()),
             Some(slot) => Err(Reply::Refused(format!(

@@ -179,17 +179,22 @@ fn keys(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let pattern = call.words[1];
     let prefix = glob::prefix(pattern);
     call.spend(space.count_prefix(prefix))?;
-    let candidates = space.range(prefix, true);
-    let candidates = candidates.take_while(|entry| entry.key.starts_with(prefix));
+    let candidates = space.range(prefix, true).map(|entry| entry.key);
     let mut found = Vec::new();
-    for entry in candidates {
-        call.spend(glob::steps(pattern, entry.key))?;
-        if glob::matches(pattern, entry.key) {
-            found.push(entry.key);
+    for key in candidates {
+        let whole = key.whole();
+        if !whole.starts_with(prefix) {
+            break;
+        }
+        call.spend(glob::steps(pattern, &whole))?;
+        if glob::matches(pattern, &whole) {
+            found.push(key);
         }
     }
     call.items(Answer::Array, found.len())?;
-    found.into_iter().try_for_each(|key| call.bulk(key))
+    found
+        .into_iter()
+        .try_for_each(|key| call.bulk(&key.whole()))
 }
 
 fn randomkey(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -198,9 +203,9 @@ fn randomkey(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let count = space.entries().len();
     let found = (0..if count == 0 { 0 } else { TRIES }).find_map(|_| {
         let name = space.names().get(call.random(count))?;
-        space.entry(name).map(|entry| entry.key)
+        space.entry(&name).map(|_| name)
     });
-    call.bulk_or_null(found)
+    call.bulk_or_null(found.as_deref())
 }
 
 fn dbsize(space: &Keyspace, call: &mut Call<'_>) -> Done {

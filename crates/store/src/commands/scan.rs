@@ -208,9 +208,9 @@ fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
         let kind = entry.value.type_name().as_bytes();
         (options.kind).is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))
             && !entry.has_expired(space.clocks())
-            && !space.is_hidden(space.selected(), entry.key)
+            && !space.hides(space.selected(), entry.key)
     };
-    let names = entries.map(|entry| (entry.key, is_wanted(&entry)));
+    let names = entries.map(|entry| (entry.key.whole(), is_wanted(&entry)));
     let hash = |name: &[u8]| space.names().order_of(name);
     let (cursor, mut names) = options.page_by(hash, call, names, |(name, _)| (name, 0))?;
     names.retain(|(_, is_wanted)| *is_wanted);

@@ -10,7 +10,7 @@
 //! ```
 
 use std::cmp::Ordering;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use super::defrag::{Pass, Relocate};
 use super::tree::Raw;
@@ -249,6 +249,13 @@ impl Deref for Writer {
     }
 }
 
+impl DerefMut for Writer {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut [u8] {
+        &mut self.bytes[..self.length]
+    }
+}
+
 impl Writer {
     #[inline(always)]
     pub(crate) fn new(longest: usize) -> Writer {
@@ -443,10 +450,7 @@ mod tests {
         let check = |name: &[u8], value: &[u8]| {
             let mut out = Writer::new(IN_ROW);
             let spill = out.pair(Element::compact(name), Element::compact(value));
-            let raw = Raw {
-                bytes: &out,
-                spill: spill.as_ref(),
-            };
+            let raw = Raw::new(&out, spill.as_ref());
             assert_eq!(
                 (&*raw.name(), &*raw.value(), raw.length()),
                 (name, value, name.len() + value.len())

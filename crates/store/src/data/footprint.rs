@@ -53,7 +53,7 @@ mod packed {
     /// A deadline in that row, and its row in the schedule without the key.
     pub(super) const DEADLINE: u64 = 18;
 
-    /// The longest string in a leaf, and what a longer one leaves there.
+    /// The longest string that counts as a part of its leaf, and what a longer one leaves there.
     pub(super) const IN_LEAF: u64 = 80;
     pub(super) const SPILL: u64 = 24;
 

@@ -7,6 +7,7 @@ mod entry;
 mod expiry;
 mod fields;
 
+mod key;
 mod names;
 mod savepoint;
 mod slots;
@@ -17,11 +18,12 @@ use electrode_vr::Context;
 
 use super::clocks::Clocks;
 use super::defrag::Pass;
-use super::element::IN_LEAF;
 use super::footprint::Estimate;
 use super::history::Recent;
 use super::tree::{Tree, TreePath};
-use super::value::{Bytes, Chunked, Kind, SharedOp, Text, Value, ValueRef, hash_pair};
+use super::value::{
+    Bytes, Chunked, Kind, STRING_IN_ROW, SharedOp, Text, Value, ValueRef, hash_pair,
+};
 use crate::commands::Failure;
 use crate::watch::Events;
 
@@ -323,8 +325,7 @@ impl Keyspace {
     /// The keys from one on, in the order of their bytes.
     pub(crate) fn range(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = Entry<'_>> {
         let entries = self.current().range(start, inclusive);
-        entries
-            .filter(|it| !it.has_expired(self.clocks) && !self.is_hidden(self.selected(), it.key))
+        entries.filter(|it| !it.has_expired(self.clocks) && !self.hides(self.selected(), it.key))
     }
 
     /// Number of keys with this prefix, counted as [`Keyspace::len`] does.
@@ -335,7 +336,7 @@ impl Keyspace {
         }
         let entries = self.current().range(prefix, true).take(count);
         entries
-            .filter(|it| !self.is_hidden(self.selected(), it.key))
+            .filter(|it| !self.hides(self.selected(), it.key))
             .count()
     }
 
@@ -364,7 +365,7 @@ impl Keyspace {
     /// The same for a string. Freeing a long old one would wait for memory, so it is overwritten if it can be.
     pub(crate) fn put_string(&mut self, key: &[u8], bytes: &[u8], expires: u64) {
         let place = self.current().place(key);
-        if bytes.len() <= IN_LEAF {
+        if bytes.len() <= STRING_IN_ROW {
             return self.put_at(&place, key, ValueRef::of(bytes), expires);
         }
         let (place, shared) = match (place, self.op.share(bytes)) {
@@ -461,7 +462,7 @@ impl Keyspace {
 
     /// Adds an entry to a database as it is; false if there is one with the same key.
     pub(crate) fn add(&mut self, db: u8, entry: Entry<'_>) -> bool {
-        let place = self.databases.get(db).place(entry.key);
+        let place = self.databases.get(db).place(&entry.key.whole());
         if place.is_err() {
             self.databases.put(db, &place, self.bulk, entry, |_| {});
         }

@@ -76,7 +76,7 @@ impl Tree<ByName> {
     pub(crate) fn set_number(&mut self, place: &TreePath, number: u64) {
         self.update(place, |row, _, out| {
             out.number(number.rotate_left(ROTATED));
-            out.put(take_number(row).1);
+            out.put(take_number(row.bytes).1);
             // Only their difference counts.
             [0; 2]
         });

@@ -13,6 +13,7 @@ mod index;
 mod leaf;
 mod node;
 mod page;
+mod prefix;
 mod search;
 
 use std::fmt::Debug;
@@ -30,7 +31,8 @@ use leaf::{Growth, Leaf};
 pub(crate) use leaf::{Run, bisect};
 pub(crate) use node::shortest_above;
 use node::{Change, Child, Edges, Inner, Node};
-pub(crate) use page::{Block, Page, size_class};
+pub(crate) use page::{Block, Front, Page, size_class};
+pub(crate) use prefix::SPILLED_NAME;
 pub(crate) use search::{Purpose, Seen, TOGETHER, Together};
 
 /// Most children of a node.
@@ -53,6 +55,27 @@ pub(crate) enum Tags {
 pub(crate) struct Raw<'a, S> {
     pub(crate) bytes: &'a [u8],
     pub(crate) spill: Option<&'a S>,
+    /// The start of its name, which its bytes lack.
+    pub(crate) prefix: &'a [u8],
+}
+
+impl<'a, S> Raw<'a, S> {
+    /// A row as it was written.
+    #[inline(always)]
+    pub(crate) fn new(bytes: &'a [u8], spill: Option<&'a S>) -> Self {
+        let prefix = &[];
+        Raw {
+            bytes,
+            spill,
+            prefix,
+        }
+    }
+
+    /// The same row with this spill.
+    #[inline(always)]
+    pub(crate) fn with(self, spill: Option<&'a S>) -> Self {
+        Raw { spill, ..self }
+    }
 }
 
 impl<S: Clone> Copy for Raw<'_, S> {}
@@ -70,6 +93,8 @@ pub(crate) trait Row: Clone + Debug + 'static {
     const MOST_BYTES: usize = 2048;
     /// The longest string that isn't spilled.
     const LONGEST: usize = IN_LEAF;
+    /// Whether a leaf stores the start of its names only once. Such rows have no number, and begin as [`prefix`] says.
+    const HAS_PREFIX: bool = false;
 
     fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_>;
     fn write(view: Self::View<'_>, out: &mut Writer) -> Option<Self::Spill>;
@@ -83,7 +108,7 @@ pub(crate) trait Row: Clone + Debug + 'static {
         0
     }
 
-    /// The second part.
+    /// The second part, without the prefix.
     #[inline]
     fn name(_: Raw<'_, Self::Spill>) -> Element<'_> {
         Element::default()
@@ -359,34 +384,27 @@ impl<T: Row> Tree<T> {
     pub(crate) fn insert(&mut self, place: &TreePath, view: T::View<'_>) {
         let mut out = Writer::new(T::LONGEST);
         let spill = T::write(view, &mut out);
-        self.change(place, |leaf, at| leaf.insert(at, place.tag, &out, spill));
+        self.change(place, |leaf, at| {
+            leaf.insert(at, place.tag, &mut out, spill)
+        });
     }
 
-    /// Changes the row at a place, but not its key. `change` gets its bytes and its spill, and writes its new bytes.
+    /// Changes the row at a place, but not its key. `change` gets the row and its spill apart, and writes the whole new row.
     /// It returns [`Row::bytes`] before and after.
     #[inline]
     pub(crate) fn update(
         &mut self,
         place: &TreePath,
-        change: impl FnOnce(&[u8], &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
+        change: impl FnOnce(Raw<'_, T::Spill>, &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
     ) {
         self.change(place, |leaf, at| leaf.update(at, change));
     }
 
     /// Replaces the row at a place by one with the same key.
     pub(crate) fn replace(&mut self, place: &TreePath, view: T::View<'_>) {
-        self.update(place, |bytes, spill, out| {
+        self.update(place, |raw, spill, out| {
             let old = std::mem::replace(spill, T::write(view, out));
-            [
-                T::bytes(Raw {
-                    bytes,
-                    spill: old.as_ref(),
-                }),
-                T::bytes(Raw {
-                    bytes: out,
-                    spill: spill.as_ref(),
-                }),
-            ]
+            [raw.with(old.as_ref()), Raw::new(out, spill.as_ref())].map(T::bytes)
         });
     }
 

@@ -21,7 +21,6 @@ use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
 use super::defrag::{Pass, Relocate};
-use super::element::IN_LEAF;
 use super::tree::{Purpose, Row, Seen, SortKey, Together, prefetch, prefetch_bytes};
 
 use form::FormRef;
@@ -46,6 +45,9 @@ const TYPES: [&str; 6] = ["string", "list", "hash", "set", "zset", "stream"];
 
 /// Most bytes of a collection that is a part of its key's row.
 const PACKED_BYTES: usize = 112;
+
+/// The same for a string. An allocation of its own and the pointer to that would add a third to it.
+pub(crate) const STRING_IN_ROW: usize = 128;
 
 /// A value.
 #[derive(Clone, Debug)]
@@ -249,7 +251,9 @@ impl<'a> ValueRef<'a> {
     #[inline(always)]
     pub(super) fn packed(self) -> Option<(u8, &'a [u8])> {
         let (kind, bytes) = match self {
-            ValueRef::String(bytes, _) => return (bytes.len() <= IN_LEAF).then_some((0, bytes)),
+            ValueRef::String(bytes, _) => {
+                return (bytes.len() <= STRING_IN_ROW).then_some((0, bytes));
+            }
             ValueRef::List(list) => (1, list.0.small()?),
             ValueRef::Hash(hash) => (2, hash.0.small()?),
             ValueRef::Set(set) => (3, set.0.small()?),

@@ -122,7 +122,8 @@ impl Quota {
         });
         let (mut bytes, mut memory) = (space.used_bytes(), space.footprint());
         entries.map(move |(db, entry)| {
-            if !is_lock(db, entry.key) && (db, entry.key) != (space.selected(), growing) {
+            let key = &*entry.key.whole();
+            if !is_lock(db, key) && (db, key) != (space.selected(), growing) {
                 bytes = bytes.saturating_sub(entry.bytes());
                 memory = memory.saturating_sub(space.estimate().of(&entry));
             }

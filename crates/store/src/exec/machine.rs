@@ -552,9 +552,9 @@ impl Kv {
             _ => (prefix, true),
         };
         let found = self.space.range(start, inclusive);
-        let found = found.take_while(|entry| entry.key.starts_with(prefix));
-        let mut entries = Vec::new();
-        let mut bytes = 0;
+        let found = found.take_while(|entry| entry.key.whole().starts_with(prefix));
+        let (mut keys, mut entries) = (Vec::new(), Vec::new());
+        let (mut bytes, mut more) = (0, false);
         for entry in found {
             let longest = MAX_ANSWER_BYTES - 2 * LENGTHS - entry.key.len();
             let fits = entry.value.bytes() <= longest as u64;
@@ -566,16 +566,19 @@ impl Kv {
                 false => budget.min(MAX_RESULT_BYTES),
             };
             if bytes > most.saturating_sub(LENGTHS) || entries.len() as u64 >= u64::from(limit) {
-                return KvResult::Entries {
-                    entries,
-                    more: true,
-                };
+                more = true;
+                break;
             }
-            entries.push((entry.key, value.map(|text| joined.of(text))));
+            let start = keys.len();
+            keys.extend_from_slice(entry.key.prefix);
+            keys.extend_from_slice(entry.key.rest);
+            entries.push((start..keys.len(), value.map(|text| joined.of(text))));
         }
+        let keys = joined.keep(keys);
+        let entries = entries.into_iter().map(|(key, value)| (&keys[key], value));
         KvResult::Entries {
-            entries,
-            more: false,
+            entries: entries.collect(),
+            more,
         }
     }
 

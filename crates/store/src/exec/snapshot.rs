@@ -406,7 +406,15 @@ fn put_entry(db: u8, entry: &Entry<'_>, piece: &mut Piece) {
     let kind = db << TYPE_BITS | kind;
     put_record(
         piece,
-        &[&[kind], &expires, &version, &length, entry.key, rest],
+        &[
+            &[kind],
+            &expires,
+            &version,
+            &length,
+            entry.key.prefix,
+            entry.key.rest,
+            rest,
+        ],
     );
     match entry.value {
         ValueRef::String(..) => {}

@@ -76,7 +76,7 @@ impl<'a> File<'a> {
     ) -> io::Result<()> {
         if database == INTERNAL {
             return match entry.value {
-                ValueRef::Hash(hash) if *entry.key == *libraries::KEY => {
+                ValueRef::Hash(hash) if *entry.key.whole() == *libraries::KEY => {
                     let all = hash.fields().iter();
                     let mut new = all.filter(|(name, _)| self.libraries.insert(name.to_vec()));
                     new.try_for_each(|(_, code)| self.output.library(&code))
@@ -87,7 +87,7 @@ impl<'a> File<'a> {
         if self
             .slots
             .as_ref()
-            .is_some_and(|it| !it.contains(slot_of(entry.key)))
+            .is_some_and(|it| !it.contains(slot_of(&entry.key.whole())))
         {
             return Ok(());
         }
@@ -106,14 +106,14 @@ impl<'a> File<'a> {
         }
         self.keys += 1;
         output.kind(entry.value)?;
-        output.string(entry.key)?;
+        output.string(&entry.key.whole())?;
         output.value(entry.value, missing, now)
     }
 
     fn entries(&mut self, space: &Keyspace, pattern: Option<&[u8]>) -> io::Result<()> {
         for (number, database) in space.databases() {
             let is_wanted = |entry: &Entry<'_>| {
-                pattern.is_none_or(|it| number != INTERNAL && matches(it, entry.key))
+                pattern.is_none_or(|it| number != INTERNAL && matches(it, &entry.key.whole()))
             };
             let mut entries = database.entries().iter().filter(is_wanted);
             entries.try_for_each(|entry| self.entry(number, entry, 0, space.clocks()))?;

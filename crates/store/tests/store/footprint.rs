@@ -269,6 +269,10 @@ fn data_takes_little_memory_and_no_more_than_its_footprint() {
     for (line, most) in [
         ("set ? ?", 60),
         ("set ??12345 ?", 82),
+        ("set key:00000# ?", 46),
+        ("set shop:session:00000000000000000# ?", 50),
+        ("set ? text??????", 160),
+        ("set ? ????????", 195),
         ("set ? ? ex 100", 95),
         ("set ?????? ??????? ex 100", 420),
         ("hset user:# name n# age 42 city Berlin", 100),

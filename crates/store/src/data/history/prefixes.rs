@@ -50,7 +50,8 @@ impl Prefixes {
             let is_concerned = match hash_tag(prefix) {
                 Some(_) => has_moved(slot_of(prefix)),
                 None if count > VISITED => true,
-                None => (keys.range(prefix, true).take(count)).any(|it| has_moved(slot_of(it.key))),
+                None => (keys.range(prefix, true).take(count))
+                    .any(|it| has_moved(slot_of(&it.key.whole()))),
             };
             if is_concerned {
                 *moved = number;

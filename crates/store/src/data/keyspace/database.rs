@@ -4,10 +4,11 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Sender, channel};
 
 use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
+use super::key::Key;
 use super::names::{Index, Names};
 use crate::data::clocks::Clocks;
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::element::{Element, IN_LEAF, Spills};
+use crate::data::element::{Element, Spills};
 use crate::data::footprint::{Estimate, footprints};
 use crate::data::schedule::Schedule;
 use crate::data::tree::{
@@ -193,14 +194,13 @@ impl Database {
     }
 
     /// Prepares for a change of the deadlines of up to [`TOGETHER`] entries.
-    pub(crate) fn prefetch_deadlines<'a>(
-        &self,
-        rows: impl Iterator<Item = Raw<'a, Spill>> + Clone,
-    ) {
-        self.due().prefetch(
-            rows.map(EntryRow::read)
-                .map(|it| SortKey::new(it.expires, it.key)),
-        );
+    pub(crate) fn prefetch_deadlines<'a>(&self, rows: impl Iterator<Item = Raw<'a, Spill>>) {
+        let expiring = rows.map(EntryRow::read).filter(|it| it.expires != 0);
+        let keys: Together<_> = expiring.map(|it| (it.expires, it.key.whole())).collect();
+        let keys = keys
+            .iter()
+            .map(|(expires, key)| SortKey::new(*expires, key));
+        self.due().prefetch(keys);
     }
 
     /// Whether it is so small that it is in the processor's cache anyway.
@@ -233,15 +233,17 @@ impl Database {
 
     /// Adds an entry at the place where its key is missing.
     pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry<'_>) {
-        let long_key = entry.name().spilled(IN_LEAF);
+        let (key, long_key) = (entry.key.whole(), entry.spilled_key());
         let entry = Entry {
+            key: Key::of(&key),
             long_key: long_key.as_ref(),
             ..entry
         };
         let times = self.summary.count(&entry, bulk, 1);
-        self.summary.schedule(entry.name(), Times::default(), times);
+        self.summary
+            .schedule(entry.name(&key), Times::default(), times);
         self.entries.insert(place, entry);
-        self.names.add(entry.key, &self.entries);
+        self.names.add(&key, &self.entries);
     }
 
     /// Replaces an entry by one with the same key. `inspect` gets the old one.
@@ -253,11 +255,11 @@ impl Database {
         entry: Entry<'_>,
         inspect: impl FnOnce(&Entry<'_>),
     ) {
-        self.entries.update(place, |bytes, spill, out| {
-            let old = EntryRow::read(Raw {
-                bytes,
-                spill: spill.as_ref(),
-            });
+        self.entries.update(place, |raw, spill, out| {
+            let old = Entry {
+                key: entry.key,
+                ..EntryRow::read(raw.with(spill.as_ref()))
+            };
             inspect(&old);
             let entry = Entry {
                 long_key: old.long_key,
@@ -279,7 +281,8 @@ impl Database {
                 self.summary.count(&old, bulk, -1),
                 self.summary.count(&entry, bulk, 1),
             );
-            self.summary.schedule(entry.name(), before, after);
+            self.summary
+                .schedule(entry.name(&entry.key.whole()), before, after);
             let (sizes, new) = ([old.bytes(), entry.bytes()], EntryRow::write(entry, out));
             if let Some(old) = std::mem::replace(spill, new) {
                 forget(old.into_value());
@@ -295,14 +298,16 @@ impl Database {
         bulk: BulkAfter,
         change: &mut dyn FnMut(&mut OwnedEntry<()>),
     ) {
-        self.entries.update(place, |bytes, spill, out| {
-            let (long_key, mut rest) = EntryRow::take(bytes, spill.take());
-            let old = EntryRow::join(bytes, long_key.as_ref(), &rest);
+        self.entries.update(place, |raw, spill, out| {
+            let (long_key, mut rest) = EntryRow::take(raw, spill.take());
+            let key = EntryRow::short_key(raw).or(long_key.as_deref().map(Key::of));
+            let key = key.expect("a row has its key, or has spilled it").whole();
+            let old = EntryRow::join(&key, long_key.as_ref(), &rest);
             let (before, old_bytes) = (self.summary.count(&old, bulk, -1), old.bytes());
             change(&mut rest);
-            let entry = EntryRow::join(bytes, long_key.as_ref(), &rest);
+            let entry = EntryRow::join(&key, long_key.as_ref(), &rest);
             let after = self.summary.count(&entry, bulk, 1);
-            self.summary.schedule(entry.name(), before, after);
+            self.summary.schedule(entry.name(&key), before, after);
             let sizes = [old_bytes, entry.bytes()];
             let value = EntryRow::write_bytes(&entry, out).then_some(rest.value);
             *spill = Spills::of(long_key.map(Value::String), value);

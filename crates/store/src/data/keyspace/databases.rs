@@ -127,7 +127,7 @@ impl Databases {
             }
             Err(place) => {
                 if self.undo.since.is_some() {
-                    self.record(db, entry.key.into(), None);
+                    self.record(db, (*entry.key.whole()).into(), None);
                 }
                 self.get_mut(db).insert(place, bulk, entry);
             }

@@ -1,7 +1,7 @@
 //! A key with what belongs to it, and its row in a database.
 //!
 //! ```text
-//! length of the key (1) | key | form (1) | version | deadline, if it has one | a short string or a small collection
+//! length of the key (1) | key without its leaf's prefix | form (1) | version | deadline, if it has one | a short string or a small collection
 //! ```
 
 use std::hash::Hasher;
@@ -9,15 +9,13 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
+use super::key::Key;
 use crate::data::clocks::{Clocks, clock_of};
 use crate::data::element::{
     Element, IN_LEAF, Spills, Writer, little_endian, take_number, width_of,
 };
-use crate::data::tree::{Raw, Row, Tags};
+use crate::data::tree::{Raw, Row, SPILLED_NAME, Tags};
 use crate::data::value::{Bytes, Value, ValueRef};
-
-/// The length of a key that is spilled.
-const LONG_KEY: u8 = u8::MAX;
 
 /// The lowest bits of the form are the type from [`ValueRef::packed`], or all set for a value that is spilled.
 const SPILLED: u8 = 7;
@@ -36,7 +34,7 @@ pub(crate) struct BulkAfter(pub(crate) Option<u64>);
 /// A key and what belongs to it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Entry<'a> {
-    pub(crate) key: &'a [u8],
+    pub(crate) key: Key<'a>,
     pub(crate) value: ValueRef<'a>,
     /// Its deadline ([`crate::data::clocks`]); 0: it doesn't expire.
     pub(crate) expires: u64,
@@ -74,26 +72,32 @@ const _: () = assert!(
 
 /// A row's key, its allocation, and the bytes behind it.
 #[inline(always)]
-fn take_key(raw: Raw<'_, Spill>) -> (&[u8], Option<&Bytes>, &[u8]) {
+fn take_key(raw: Raw<'_, Spill>) -> (Key<'_>, Option<&Bytes>, &[u8]) {
     let (length, rest) = (raw.bytes[0], &raw.bytes[1..]);
-    if length != LONG_KEY {
-        let (key, rest) = rest.split_at(length.into());
-        return (key, None, rest);
+    if length != SPILLED_NAME {
+        let (prefix, (rest, behind)) = (raw.prefix, rest.split_at(length.into()));
+        return (Key { prefix, rest }, None, behind);
     }
     let Some(Value::String(key)) = raw.spill.map(Spills::name) else {
         unreachable!("the row has spilled its key");
     };
-    (key, Some(key), rest)
+    (Key::of(key), Some(key), rest)
 }
 
 impl EntryRow {
+    /// The key of a row that hasn't spilled it.
+    #[inline]
+    pub(super) fn short_key(raw: Raw<'_, Spill>) -> Option<Key<'_>> {
+        (raw.bytes[0] != SPILLED_NAME).then(|| take_key(raw).0)
+    }
+
     /// Takes a row apart: its key if that is spilled, and the rest.
     #[inline]
-    pub(super) fn take(bytes: &[u8], spill: Option<Spill>) -> (Option<Bytes>, OwnedEntry<()>) {
-        let raw = Raw {
-            bytes,
-            spill: spill.as_ref(),
-        };
+    pub(super) fn take(
+        raw: Raw<'_, Spill>,
+        spill: Option<Spill>,
+    ) -> (Option<Bytes>, OwnedEntry<()>) {
+        let raw = raw.with(spill.as_ref());
         let Entry {
             value,
             expires,
@@ -120,11 +124,10 @@ impl EntryRow {
     /// The entry from those parts.
     #[inline]
     pub(super) fn join<'a>(
-        bytes: &'a [u8],
+        key: &'a [u8],
         long_key: Option<&'a Bytes>,
         rest: &'a OwnedEntry<()>,
     ) -> Entry<'a> {
-        let key = long_key.map_or_else(|| &bytes[1..][..bytes[0].into()], |key| &key[..]);
         Entry {
             long_key,
             ..Entry::new(key, rest.value.view(), rest.expires, rest.version)
@@ -135,10 +138,13 @@ impl EntryRow {
     #[inline]
     pub(super) fn write_bytes(entry: &Entry<'_>, out: &mut Writer) -> bool {
         if entry.key.len() > IN_LEAF {
-            out.put(&[LONG_KEY]);
+            out.put(&[SPILLED_NAME]);
         } else {
             out.put(&[entry.key.len() as u8]);
-            out.put(entry.key);
+            if !entry.key.prefix.is_empty() {
+                out.put(entry.key.prefix);
+            }
+            out.put(entry.key.rest);
         }
         let (kind, value) = entry.value.packed().unwrap_or((SPILLED, &[]));
         let width = width_of(entry.version).max(LEAST_WIDTH);
@@ -164,6 +170,7 @@ impl Row for EntryRow {
     const TAGS: Tags = Tags::Hashed;
     const MOST_ROWS: usize = 64;
     const MOST_BYTES: usize = 3072;
+    const HAS_PREFIX: bool = true;
 
     #[inline(always)]
     fn read(raw: Raw<'_, Spill>) -> Entry<'_> {
@@ -195,7 +202,7 @@ impl Row for EntryRow {
     #[inline]
     fn write(entry: Entry<'_>, out: &mut Writer) -> Option<Spill> {
         let value = EntryRow::write_bytes(&entry, out).then(|| entry.value.owned());
-        Spills::of(entry.name().spilled(IN_LEAF).map(Value::String), value)
+        Spills::of(entry.spilled_key().map(Value::String), value)
     }
 
     fn bytes(raw: Raw<'_, Spill>) -> u64 {
@@ -204,7 +211,10 @@ impl Row for EntryRow {
 
     #[inline(always)]
     fn name(raw: Raw<'_, Spill>) -> Element<'_> {
-        Element::Text(take_key(raw).0)
+        match take_key(raw) {
+            (key, None, _) => Element::Text(key.rest),
+            (key, Some(_), _) => Element::Text(&key.rest[raw.prefix.len()..]),
+        }
     }
 
     #[inline]
@@ -217,7 +227,7 @@ impl<'a> Entry<'a> {
     #[inline]
     pub(crate) fn new(key: &'a [u8], value: ValueRef<'a>, expires: u64, version: u64) -> Entry<'a> {
         Entry {
-            key,
+            key: Key::of(key),
             value,
             expires,
             version,
@@ -225,15 +235,21 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// Its key for a schedule. `key` has its bytes in one piece.
     #[inline]
-    pub(super) fn name(&self) -> Element<'a> {
-        self.long_key
-            .map_or(Element::Text(self.key), Element::Shared)
+    pub(super) fn name(&self, key: &'a [u8]) -> Element<'a> {
+        self.long_key.map_or(Element::Text(key), Element::Shared)
+    }
+
+    /// The allocation of a key that is too long for a row.
+    #[inline]
+    pub(super) fn spilled_key(&self) -> Option<Bytes> {
+        self.name(self.key.rest).spilled(IN_LEAF)
     }
 
     pub(crate) fn owned(self) -> OwnedEntry {
         OwnedEntry {
-            key: self.name().to_bytes(),
+            key: self.name(&self.key.whole()).to_bytes(),
             value: self.value.owned(),
             expires: self.expires,
             version: self.version,
@@ -281,14 +297,14 @@ impl<'a> Entry<'a> {
             };
             let numbers = [self.value.type_hash(), content, self.expires, self.version];
             let seed = XxHash3_64::oneshot(numbers.map(u64::to_le_bytes).as_flattened());
-            return XxHash3_64::oneshot_with_seed(seed, self.key);
+            return XxHash3_64::oneshot_with_seed(seed, &self.key.whole());
         }
         let mut hasher = SipHasher13::new();
         hasher.write(self.value.type_name().as_bytes());
         for number in [self.value.digest(), self.expires, self.version] {
             hasher.write_u64(number);
         }
-        hasher.write(self.key);
+        hasher.write(&self.key.whole());
         hasher.finish()
     }
 }

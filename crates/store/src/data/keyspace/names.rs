@@ -9,6 +9,7 @@
 use smallvec::SmallVec;
 
 use super::entry::{Entry, EntryRow};
+use super::key::{Key, WholeKey};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, IN_LEAF, Writer, little_endian};
 use crate::data::numbered::{ByName, ByNumber};
@@ -185,8 +186,8 @@ impl Index {
         }
     }
 
-    fn mark_all(&mut self, keys: &mut dyn Iterator<Item = &[u8]>, old: Option<Id>, new: Id) {
-        let markers: Vec<_> = keys.map(|key| self.marker_of(key)).collect();
+    fn mark_all(&mut self, keys: &mut dyn Iterator<Item = Key<'_>>, old: Option<Id>, new: Id) {
+        let markers: Vec<_> = keys.map(|key| self.marker_of(&key.whole())).collect();
         for markers in markers.chunks(TOGETHER) {
             self.markers.prefetch_leaves(markers);
             markers
@@ -235,9 +236,10 @@ impl Index {
                 .get(first + at)
                 .expect("the section has so many keys")
                 .key
+                .whole()
         };
         // Keys that ascend leave full sections behind.
-        let kept = if key_at(section.count - 1) == key && first + section.count == entries.len() {
+        let kept = if *key_at(section.count - 1) == *key && first + section.count == entries.len() {
             section.count - 1
         } else {
             section.count / 2
@@ -250,7 +252,8 @@ impl Index {
             }
             .number(),
         );
-        let start = shortest_above(key_at(kept - 1), key_at(kept));
+        let above = key_at(kept);
+        let start = shortest_above(&key_at(kept - 1), &above);
         let mut ids = (hash_of(start) >> 1..).map(|number| Section::of(number).id);
         let id = ids
             .find(|id| self.start_of(*id).is_none())
@@ -340,7 +343,7 @@ impl<'a> Names<'a> {
     }
 
     /// The key at a position.
-    pub(crate) fn get(self, position: usize) -> Option<&'a [u8]> {
+    pub(crate) fn get(self, position: usize) -> Option<WholeKey<'a>> {
         let markers = &self.index.markers;
         let hash = markers.range_from_byte(position as u64).0.next()?.0 >> u8::BITS << 32;
         self.starting_at(hash)
@@ -348,8 +351,8 @@ impl<'a> Names<'a> {
     }
 
     /// The keys from a hash on.
-    pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = &'a [u8]> {
-        self.entries_from(start).map(|entry| entry.key)
+    pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = WholeKey<'a>> {
+        self.entries_from(start).map(|entry| entry.key.whole())
     }
 
     /// The same as entries.
@@ -365,7 +368,9 @@ impl<'a> Names<'a> {
                     keys.extend(self.marked(number, same[0]).take(same.len()));
                 }
             }
-            keys.sort_unstable_by_key(|(hash, entry): &(u64, Entry<'a>)| (*hash, entry.key));
+            keys.sort_unstable_by(|one: &(u64, Entry<'a>), other| {
+                (one.0.cmp(&other.0)).then_with(|| one.1.key.whole().cmp(&other.1.key.whole()))
+            });
             Some(keys)
         });
         groups
@@ -378,8 +383,11 @@ impl<'a> Names<'a> {
     fn marked(self, number: u64, id: Id) -> impl Iterator<Item = (u64, Entry<'a>)> {
         let start = self.index.start_of(id).expect("every marker has a section");
         let tagged = self.entries.tagged_from(SortKey::of(start), number as u8);
-        let hashed = tagged.map(move |entry| (self.order_of(entry.key), entry));
-        hashed.filter(move |(hash, entry)| hash >> 32 == number >> u8::BITS && entry.key >= start)
+        tagged.filter_map(move |entry| {
+            let key = entry.key.whole();
+            let hash = self.order_of(&key);
+            (hash >> 32 == number >> u8::BITS && *key >= *start).then_some((hash, entry))
+        })
     }
 }
 
@@ -451,13 +459,17 @@ mod tests {
                 .iter()
                 .map(|key| (names.order_of(key), *key))
                 .collect();
-            assert!(names.starting_at(0).eq(hashed.iter().map(|(_, key)| *key)));
+            let owned = |key: WholeKey<'_>| key.to_vec();
+            assert!((names.starting_at(0).map(owned)).eq(hashed.iter().map(|(_, key)| *key)));
             for (at, (hash, key)) in hashed.iter().enumerate().step_by(7) {
                 assert_eq!(
-                    [names.get(at), names.starting_at(*hash).next()],
-                    [Some(*key); 2]
+                    [names.get(at), names.starting_at(*hash).next()].map(|it| owned(it.unwrap())),
+                    [*key; 2]
                 );
-                assert_eq!(names.starting_at(hash + 1).next(), names.get(at + 1));
+                assert_eq!(
+                    names.starting_at(hash + 1).next().map(owned),
+                    names.get(at + 1).map(owned)
+                );
             }
             assert!(names.get(model.len()).is_none());
             assert!(names.index.sections.len() <= 2 + model.len() / LEAST);

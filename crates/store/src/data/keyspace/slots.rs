@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use super::key::{Key, WholeKey};
 use super::names::first_of_slot;
 use super::{Entry, INTERNAL, Keyspace, expiring_fields};
 use crate::cluster::{Cluster, Details, Place, Ranges, Table};
@@ -141,6 +142,12 @@ impl Keyspace {
         self.slots.hides && db == 0 && !self.place_of(key).contains(Place::OWNED)
     }
 
+    /// The same for an entry's key.
+    #[inline]
+    pub(crate) fn hides(&self, db: u8, key: Key<'_>) -> bool {
+        self.slots.hides && self.is_hidden(db, &key.whole())
+    }
+
     /// Whether a key of the selected database is a part of an import.
     pub(super) fn is_arriving(&self, key: &[u8]) -> bool {
         self.slots.hides && self.place_of(key).contains(Place::ARRIVING)
@@ -167,7 +174,10 @@ impl Keyspace {
         before(slots.end() + 1) - before(*slots.start())
     }
 
-    pub(crate) fn names_in(&self, slots: RangeInclusive<u16>) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn names_in(
+        &self,
+        slots: RangeInclusive<u16>,
+    ) -> impl Iterator<Item = WholeKey<'_>> {
         let names = self
             .database(0)
             .names()
@@ -185,7 +195,7 @@ impl Keyspace {
         let mut slot = 0;
         loop {
             slot = (slot..SLOTS).find(|slot| !is_kept(*slot))?;
-            slot = slot_of(names.starting_at(first_of_slot(slot)).next()?);
+            slot = slot_of(&names.starting_at(first_of_slot(slot)).next()?);
             if !is_kept(slot) {
                 return Some(slot);
             }
@@ -195,7 +205,7 @@ impl Keyspace {
     /// Removes some of those keys.
     pub(crate) fn purge(&mut self) {
         if let Some(first) = self.first_to_purge() {
-            let is_foreign = |key: &&[u8]| {
+            let is_foreign = |key: &WholeKey<'_>| {
                 !self
                     .place_of(key)
                     .intersects(Place::OWNED | Place::ARRIVING)

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::ops::Range;
 
+use super::prefix::order_of_names;
 use super::{Node, Raw, Row, Tree};
 
 /// What is left of a tree, with the next part last.
@@ -186,8 +187,8 @@ impl<T: Row> Tree<T> {
 
 fn order<T: Row>(one: Raw<'_, T::Spill>, other: Raw<'_, T::Spill>) -> Ordering {
     // Most rows are unchanged, and a number may be a hash that has to be computed.
-    if one.spill.is_none() && one.bytes == other.bytes {
+    if one.spill.is_none() && (one.bytes, one.prefix) == (other.bytes, other.prefix) {
         return Ordering::Equal;
     }
-    (T::number(one), T::name(one)).cmp(&(T::number(other), T::name(other)))
+    (T::number(one).cmp(&T::number(other))).then_with(|| order_of_names::<T>(one, other))
 }

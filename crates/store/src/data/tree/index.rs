@@ -97,7 +97,7 @@ fn word_at(bytes: &[u8], offset: usize) -> u64 {
 
 /// Whether two strings of the same length are equal. For short ones a call would cost more than the comparison.
 #[inline]
-fn is_same(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
     let (Some(end), Some(other_end)) = (one.last_chunk::<8>(), other.last_chunk()) else {
         return one.iter().zip(other).all(|(one, other)| one == other);
     };

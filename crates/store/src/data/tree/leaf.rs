@@ -5,7 +5,8 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::index::{SortKey, tag_of};
-use super::page::{Block, Page, size_class};
+use super::page::{Block, Front, Page, size_class};
+use super::prefix::{behind, cut, has_name, put_whole, shared_length};
 use super::{Raw, Row, Tags, prefetch, prefetch_all};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Writer;
@@ -136,6 +137,7 @@ pub(crate) fn bisect(positions: Range<usize>, holds: impl Fn(usize) -> bool) -> 
 pub(crate) struct Run<'a, T: Row> {
     pub(crate) page: Page<'a>,
     head: Option<&'a Head<T::Spill>>,
+    prefix: &'a [u8],
 }
 
 impl<T: Row> Copy for Run<'_, T> {}
@@ -144,7 +146,11 @@ impl<'a, T: Row> Run<'a, T> {
     /// Rows without spills.
     #[inline(always)]
     pub(crate) fn of(page: Page<'a>) -> Self {
-        Run { page, head: None }
+        Run {
+            page,
+            head: None,
+            prefix: &[],
+        }
     }
 
     #[inline(always)]
@@ -161,6 +167,7 @@ impl<'a, T: Row> Run<'a, T> {
         Raw {
             bytes: self.page.row(at),
             spill,
+            prefix: if T::HAS_PREFIX { self.prefix } else { &[] },
         }
     }
 
@@ -194,7 +201,17 @@ impl<'a, T: Row> Run<'a, T> {
     }
 
     /// Finds a key by order, or the position where it would be.
-    pub(crate) fn search(&self, rows: Range<usize>, key: SortKey<'_>) -> Result<usize, usize> {
+    pub(crate) fn search(&self, rows: Range<usize>, mut key: SortKey<'_>) -> Result<usize, usize> {
+        if T::HAS_PREFIX {
+            let outside = || {
+                if key.bytes < self.prefix {
+                    rows.start
+                } else {
+                    rows.end
+                }
+            };
+            key.bytes = behind(self.prefix, key.bytes).ok_or_else(outside)?;
+        }
         let Range {
             start: mut low,
             end: mut high,
@@ -220,7 +237,7 @@ impl<'a, T: Row> Run<'a, T> {
             let at = self.page.next_with(tag, from).ok_or(false)?;
             let raw = self.raw(at);
             raw.spill.into_iter().for_each(prefetch);
-            if *T::name(raw) == *name {
+            if has_name::<T>(raw, name) {
                 return Ok(at);
             }
             from = at + 1;
@@ -272,7 +289,7 @@ pub(super) struct Growth {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Leaf<T: Row>(Block<Head<T::Spill>, 0>);
+pub(super) struct Leaf<T: Row>(Block<Head<T::Spill>, T>);
 
 impl<T: Row> Default for Leaf<T> {
     fn default() -> Leaf<T> {
@@ -292,7 +309,13 @@ impl<T: Row> Leaf<T> {
         Run {
             page: self.0.page(),
             head: Some(self.0.head()),
+            prefix: self.prefix(),
         }
+    }
+
+    #[inline(always)]
+    fn prefix(&self) -> &[u8] {
+        self.0.front().get(1..).unwrap_or_default()
     }
 
     #[inline]
@@ -322,10 +345,12 @@ impl<T: Row> Leaf<T> {
         prefetch_all(self.0.bytes());
     }
 
+    /// Its bytes if each row had the prefix. So a shorter prefix doesn't make it overfull.
     #[inline]
     fn size(&self) -> usize {
-        Block::<Head<T::Spill>, 0>::OVERHEAD
+        Block::<Head<T::Spill>, T>::OVERHEAD
             + self.0.page().used()
+            + self.prefix().len() * self.len()
             + SPILL_BYTES * self.0.head().spills.len()
     }
 
@@ -346,13 +371,10 @@ impl<T: Row> Leaf<T> {
         &mut self,
         at: usize,
         tag: Option<u8>,
-        bytes: &[u8],
+        bytes: &mut [u8],
         spill: Option<T::Spill>,
     ) -> Growth {
-        let raw = Raw {
-            bytes,
-            spill: spill.as_ref(),
-        };
+        let raw = Raw::new(bytes, spill.as_ref());
         let tag = match (tag, T::TAGS) {
             (Some(tag), _) => tag,
             (None, Tags::None) => 0,
@@ -364,7 +386,10 @@ impl<T: Row> Leaf<T> {
             rows: 1,
             bytes: T::bytes(raw).cast_signed(),
         };
-        self.0.insert(at, (tag, bytes));
+        if T::HAS_PREFIX && behind(self.prefix(), &T::name(raw)).is_none() {
+            self.set_prefix(&T::name(raw)[..shared_length(self.prefix(), &T::name(raw))]);
+        }
+        self.0.insert(at, (tag, cut(bytes, self.prefix().len())));
         self.0.parts_mut().0.insert(at, spill);
         growth
     }
@@ -374,16 +399,18 @@ impl<T: Row> Leaf<T> {
     pub(super) fn update(
         &mut self,
         at: usize,
-        change: impl FnOnce(&[u8], &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
+        change: impl FnOnce(Raw<'_, T::Spill>, &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
     ) -> Growth {
-        let (head, page) = self.0.parts_mut();
-        let (known, bytes, mut out) = (
-            head.spill_of(at),
-            Page::new(page).row(at),
-            Writer::new(T::LONGEST),
-        );
+        let (head, bytes) = self.0.parts_mut();
+        let (front, page) = bytes.split_at(<T as Front>::length(bytes));
+        let raw = Raw {
+            bytes: Page::new(page).row(at),
+            spill: None,
+            prefix: front.get(1..).unwrap_or_default(),
+        };
+        let (known, mut out) = (head.spill_of(at), Writer::new(T::LONGEST));
         let mut spill = known.map(|known| std::mem::take(&mut head.spills[known]));
-        let [before, after] = change(bytes, &mut spill, &mut out);
+        let [before, after] = change(raw, &mut spill, &mut out);
         match (known, spill) {
             (None, None) => {}
             (Some(known), Some(spill)) => head.spills[known] = spill,
@@ -392,7 +419,7 @@ impl<T: Row> Leaf<T> {
                 head.insert(at, spill);
             }
         }
-        self.0.replace(at, &out);
+        self.0.replace(at, cut(&mut out, self.prefix().len()));
         Growth {
             rows: 0,
             bytes: after.wrapping_sub(before).cast_signed(),
@@ -425,7 +452,7 @@ impl<T: Row> Leaf<T> {
                 head.remove(*at..at + 1, drop);
             }
             let rows: Vec<_> = kept.iter().map(|at| page.tagged_row(*at)).collect();
-            self.0 = Block::new(head, &[], T::TAGS != Tags::None, &rows);
+            self.0 = Block::new(head, self.0.front(), T::TAGS != Tags::None, &rows);
         }
         Growth {
             rows: -removed.len().cast_signed(),
@@ -436,7 +463,8 @@ impl<T: Row> Leaf<T> {
     /// The position that halves an overfull leaf.
     pub(super) fn middle(&self) -> usize {
         let (page, head) = (self.0.page(), self.0.head());
-        let before = |at| page.start(at) + at + SPILL_BYTES * head.spills_before(at);
+        let each = 1 + self.prefix().len();
+        let before = |at| page.start(at) + at * each + SPILL_BYTES * head.spills_before(at);
         bisect(1..page.len() - 1, |at| 2 * before(at) < before(page.len()))
     }
 
@@ -449,9 +477,18 @@ impl<T: Row> Leaf<T> {
         };
         head.remove(at..page.len(), |spill| upper.spills.push(spill));
         let rows: Vec<_> = page.tagged_rows(0..page.len()).collect();
-        let leaf = |head, rows| Leaf(Block::new(head, &[], T::TAGS != Tags::None, rows));
+        let leaf = |head, rows| {
+            Leaf(Block::new(
+                head,
+                self.0.front(),
+                T::TAGS != Tags::None,
+                rows,
+            ))
+        };
         let mut right = leaf(upper, &rows[at..]);
         *self = leaf(head, &rows[..at]);
+        self.extend_prefix();
+        right.extend_prefix();
         if T::TAGS == Tags::Ordered {
             // Keys that ascend will fill a range like that of the leaf before.
             let range = self.number(at - 1) - self.number(0);
@@ -464,7 +501,43 @@ impl<T: Row> Leaf<T> {
         right
     }
 
+    /// Stores the rows behind another prefix, with which all of their names start.
+    #[inline(never)]
+    fn set_prefix(&mut self, prefix: &[u8]) {
+        if prefix.len() == self.prefix().len() {
+            return;
+        }
+        let (run, mut bytes) = (self.run(), Vec::with_capacity(self.size()));
+        let mut put = |at| {
+            let start = bytes.len();
+            put_whole(&run.raw(at), &mut bytes);
+            let length = cut(&mut bytes[start..], prefix.len()).len();
+            bytes.len() - length..bytes.len()
+        };
+        let places: Vec<_> = (0..run.len()).map(&mut put).collect();
+        let tagged =
+            |(at, place): (usize, Range<usize>)| (run.page.tagged_row(at).0, &bytes[place]);
+        let rows: Vec<_> = places.into_iter().enumerate().map(tagged).collect();
+        let front = [&[prefix.len() as u8], prefix].concat();
+        self.0 = Block::new(self.0.take_head(), &front, T::TAGS != Tags::None, &rows);
+    }
+
+    /// Takes the longest prefix. A single row would lose it to the next one, and spilled names gain nothing by it.
+    fn extend_prefix(&mut self) {
+        if !T::HAS_PREFIX || self.len() < 2 {
+            return;
+        }
+        let [first, last] = [0, self.len() - 1].map(|at| T::name(self.run().raw(at)));
+        let more = &first[..shared_length(&first, &last)];
+        if !more.is_empty() && self.prefix().len() + first.len().max(last.len()) <= T::LONGEST {
+            self.set_prefix(&[self.prefix(), more].concat());
+        }
+    }
+
     pub(super) fn join(&mut self, mut next: Leaf<T>) {
+        let shared = self.prefix()[..shared_length(self.prefix(), next.prefix())].to_vec();
+        self.set_prefix(&shared);
+        next.set_prefix(&shared);
         let (mut head, mut more) = (self.0.take_head(), next.0.take_head());
         head.spilled = (head.bits() | more.bits() << self.len()).to_le_bytes();
         head.spills.reserve_exact(more.spills.len());
@@ -473,10 +546,11 @@ impl<T: Row> Leaf<T> {
             [self.0.page(), next.0.page()].map(|page| page.tagged_rows(0..page.len()));
         self.0 = Block::new(
             head,
-            &[],
+            self.0.front(),
             T::TAGS != Tags::None,
             &own.chain(others).collect::<Vec<_>>(),
         );
+        self.extend_prefix();
         if T::TAGS == Tags::Ordered {
             self.rescale(0);
         }

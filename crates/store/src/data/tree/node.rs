@@ -4,6 +4,7 @@ use triomphe::Arc;
 
 use super::index::{Heads, SortKey};
 use super::leaf::{Growth, Leaf, fit, insert_at};
+use super::prefix::shared_length;
 use super::{MOST, Raw, Row};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::value::Bytes;
@@ -46,10 +47,13 @@ impl Separator {
         SortKey::new(self.number, &self.bytes)
     }
 
+    /// For two rows of one leaf.
     fn between<T: Row>(low: Raw<'_, T::Spill>, high: Raw<'_, T::Spill>) -> Separator {
         let number = T::number(high);
         let bytes = match T::number(low) == number {
-            true => shortest_above(&T::name(low), &T::name(high)).into(),
+            true => [high.prefix, shortest_above(&T::name(low), &T::name(high))]
+                .concat()
+                .into(),
             false => Bytes::default(),
         };
         Separator { number, bytes }
@@ -58,12 +62,7 @@ impl Separator {
 
 /// The shortest prefix of `high` that is above `low`.
 pub(crate) fn shortest_above<'a>(low: &[u8], high: &'a [u8]) -> &'a [u8] {
-    let shared = low
-        .iter()
-        .zip(high)
-        .take_while(|(low, high)| low == high)
-        .count();
-    high.get(..=shared).unwrap_or(high)
+    high.get(..=shared_length(low, high)).unwrap_or(high)
 }
 
 /// Whether a change is at the start or at the end of the tree. A node is split right there, so that queues and
@@ -146,9 +145,10 @@ fn split<T: Row>(leaf: &mut Leaf<T>, changed: usize, edges: Edges) -> Child<T> {
         _ if edges.is_last && changed + 1 == leaf.len() => changed,
         _ => leaf.middle(),
     };
+    let separator = Separator::between::<T>(leaf.run().raw(at - 1), leaf.run().raw(at));
     let right = leaf.split_off(at);
     Child {
-        separator: Separator::between::<T>(leaf.run().raw(at - 1), right.run().raw(0)),
+        separator,
         count: right.len(),
         bytes: right.run().bytes(0..right.len()),
         node: Node::Leaf(right),

@@ -6,6 +6,7 @@
 //!
 //! Tags are optional. The ends are left out while all rows have the same length.
 
+use std::marker::PhantomData;
 use std::ops::Range;
 
 use triomphe::{Arc, HeaderSlice};
@@ -245,11 +246,17 @@ fn splice(page: &mut [u8], new: Layout, positions: Range<usize>, row: Option<Tag
     }
 }
 
-/// An allocation with a head, `FRONT` more bytes of its owner, and a page. Clones share it until one changes it.
-#[derive(Clone, Debug)]
-pub(crate) struct Block<H, const FRONT: usize>(Arc<HeaderSlice<H, [u8]>>);
+/// The bytes that the owner of a block has in front of its page.
+pub(crate) trait Front {
+    /// Their number, from the start of the block. Missing bytes count as zeros.
+    fn length(block: &[u8]) -> usize;
+}
 
-impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
+/// An allocation with a head, a front, and a page. Clones share it until one changes it.
+#[derive(Clone, Debug)]
+pub(crate) struct Block<H, F>(Arc<HeaderSlice<H, [u8]>>, PhantomData<F>);
+
+impl<H: Clone + Default, F: Front> Block<H, F> {
     /// The bytes of the reference count and of the head.
     pub(super) const OVERHEAD: usize = size_of::<usize>() + size_of::<H>();
 
@@ -261,14 +268,14 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
     pub(crate) fn copy_of(head: H, start: &[u8], bytes: usize) -> Self {
         let mut block = Arc::from_header_and_slice(head, &ZEROS[..Self::capacity_for(bytes)]);
         Arc::get_mut(&mut block).expect("it is new").slice[..start.len()].copy_from_slice(start);
-        Block(block)
+        Block(block, PhantomData)
     }
 
     /// `front` is padded with zeros.
     pub(crate) fn new(head: H, front: &[u8], has_tags: bool, rows: &[TaggedRow<'_>]) -> Self {
         let (layout, bytes) = Layout::of(has_tags, rows);
-        let mut block = Self::copy_of(head, front, FRONT + bytes);
-        layout.fill(&mut block.parts_mut().1[FRONT..], rows);
+        let mut block = Self::copy_of(head, front, F::length(front) + bytes);
+        layout.fill(block.page_mut(), rows);
         block
     }
 
@@ -285,7 +292,18 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
 
     #[inline(always)]
     pub(crate) fn page(&self) -> Page<'_> {
-        Page::new(&self.0.slice[FRONT..])
+        Page::new(&self.0.slice[F::length(self.bytes())..])
+    }
+
+    #[inline(always)]
+    pub(super) fn front(&self) -> &[u8] {
+        &self.bytes()[..F::length(self.bytes())]
+    }
+
+    #[inline(always)]
+    fn page_mut(&mut self) -> &mut [u8] {
+        let bytes = self.parts_mut().1;
+        bytes.split_at_mut(F::length(bytes)).1
     }
 
     pub(super) fn is_unique(&self) -> bool {
@@ -304,7 +322,8 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
     #[inline(never)]
     fn reallocate(&mut self, bytes: usize) {
         let (head, used) = (self.take_head(), self.page().used());
-        *self = Self::copy_of(head, &self.bytes()[..FRONT + used], FRONT + used.max(bytes));
+        let front = self.front().len();
+        *self = Self::copy_of(head, &self.bytes()[..front + used], front + used.max(bytes));
     }
 
     #[inline]
@@ -318,7 +337,7 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
 
     pub(super) fn tags_mut(&mut self) -> &mut [u8] {
         let count = self.page().tags().len();
-        &mut self.parts_mut().1[FRONT + HEADER..][..count]
+        &mut self.page_mut()[HEADER..][..count]
     }
 
     /// Replaces a row, which keeps its tag.
@@ -329,8 +348,8 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
         if page.row(at).len() != row.len() {
             return self.splice(at..at + 1, Some((page.tagged_row(at).0, row)));
         }
-        let start = FRONT + page.layout.rows + page.start(at);
-        self.parts_mut().1[start..][..row.len()].copy_from_slice(row);
+        let start = page.layout.rows + page.start(at);
+        self.page_mut()[start..][..row.len()].copy_from_slice(row);
     }
 
     pub(crate) fn insert(&mut self, at: usize, row: TaggedRow<'_>) {
@@ -362,16 +381,16 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
         );
         let kept = page.start(count) - (page.start(positions.end) - page.start(positions.start));
         let bytes = new.rows + kept + row.map_or(0, |(_, row)| row.len());
-        let (shrinks, known) = (bytes < page.used(), page.layout);
+        let (shrinks, known, front) = (bytes < page.used(), page.layout, self.front().len());
         if width == VARIED && known.width != VARIED {
             self.add_ends(known);
         }
-        if FRONT + bytes > self.bytes().len() || !self.is_unique() {
+        if front + bytes > self.bytes().len() || !self.is_unique() {
             self.reallocate(bytes);
         }
-        splice(&mut self.parts_mut().1[FRONT..], new, positions, row);
+        splice(self.page_mut(), new, positions, row);
         // The margin keeps a row that comes and goes from moving the page each time.
-        if shrinks && Self::capacity_for(FRONT + bytes + bytes / 16) < self.bytes().len() {
+        if shrinks && Self::capacity_for(front + bytes + bytes / 16) < self.bytes().len() {
             self.reallocate(0);
         }
     }
@@ -382,10 +401,10 @@ impl<H: Clone + Default, const FRONT: usize> Block<H, FRONT> {
             Layout::new(old.count, VARIED, old.has_tags),
             old.count * old.width,
         );
-        if FRONT + new.rows + bytes > self.bytes().len() || !self.is_unique() {
+        if self.front().len() + new.rows + bytes > self.bytes().len() || !self.is_unique() {
             self.reallocate(new.rows + bytes);
         }
-        let page = &mut self.parts_mut().1[FRONT..];
+        let page = self.page_mut();
         page.copy_within(old.rows..old.rows + bytes, new.rows);
         (0..old.count).for_each(|at| set(page, new.ends + 2 * at, (at + 1) * old.width));
         new.write(page);

@@ -9,6 +9,7 @@ use super::hints::Hint;
 use super::index::SortKey;
 use super::leaf::{Leaf, Run, bisect};
 use super::node::{Inner, Node};
+use super::prefix::has_name;
 use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
 
 /// Most keys that descend together.
@@ -76,7 +77,7 @@ impl<T: Row> Tree<T> {
                 Node::Leaf(leaf) => {
                     let (run, at) = (leaf.run(), hint.rest());
                     let raw = (at < run.len()).then(|| run.raw(at))?;
-                    return (*T::name(raw) == *key.bytes).then_some((at, raw));
+                    return has_name::<T>(raw, key.bytes).then_some((at, raw));
                 }
                 Node::Inner(inner) => {
                     let at = hint.pop();
@@ -218,7 +219,7 @@ impl<T: Row> Tree<T> {
         } else if purpose == Purpose::Write && rows.iter().any(Option::is_none) {
             // A tag that matches by chance is worth a comparison only among other new keys.
             for ((key, leaf), row) in keys.iter().zip(&leaves).zip(rows) {
-                *row = row.filter(|raw| *T::name(*raw) == *key.bytes);
+                *row = row.filter(|raw| has_name::<T>(*raw, key.bytes));
                 if row.is_none() {
                     leaf.prefetch_all();
                 }

@@ -64,10 +64,20 @@ impl Relocate for Chunked {
 #[derive(Debug, Default)]
 pub(crate) struct Joined(OnceCell<Box<JoinedNode>>);
 
-/// A string, its bytes, and the nodes below.
-type JoinedNode = (Chunked, Vec<u8>, [Joined; 2]);
+/// A string unless the bytes are others, those bytes, and the nodes below.
+type JoinedNode = (Option<Chunked>, Vec<u8>, [Joined; 2]);
 
 impl Joined {
+    /// Keeps other bytes for as long.
+    pub(crate) fn keep(&self, bytes: Vec<u8>) -> &[u8] {
+        let mut node = self;
+        while let Some(known) = node.0.get() {
+            node = &known.2[0];
+        }
+        let new = Box::new((None, bytes, Default::default()));
+        &node.0.get_or_init(|| new).1
+    }
+
     #[inline]
     pub(crate) fn of<'a>(&'a self, text: Text<'a>) -> &'a [u8] {
         let chunked = match text {
@@ -79,13 +89,16 @@ impl Joined {
         loop {
             let join = || {
                 Box::new((
-                    chunked.clone(),
+                    Some(chunked.clone()),
                     text.bytes().into_owned(),
                     Default::default(),
                 ))
             };
             let (known, bytes, next) = &**node.0.get_or_init(join);
-            if Arc::ptr_eq(&known.0, &chunked.0) {
+            if known
+                .as_ref()
+                .is_some_and(|known| Arc::ptr_eq(&known.0, &chunked.0))
+            {
                 return bytes;
             }
             (node, path) = (&next[(path % 2) as usize], path.rotate_right(1));

@@ -9,7 +9,9 @@ use triomphe::Arc;
 
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{IN_ROW, Writer};
-use crate::data::tree::{self, Block, Page, Raw, Row, Run, SortKey, Tags, Tree, TreePath, bisect};
+use crate::data::tree::{
+    self, Block, Front, Page, Raw, Row, Run, SortKey, Tags, Tree, TreePath, bisect,
+};
 
 /// The rows and the bytes at which a page becomes a tree.
 const PAGE: (usize, usize) = (512, 4000);
@@ -21,6 +23,17 @@ const SHRUNK: (usize, u64) = (64, 2560);
 const BYTES: usize = size_of::<u64>();
 const FLAGS: usize = BYTES + size_of::<u16>();
 const FRONT: usize = FLAGS + 1;
+
+/// That front.
+#[derive(Clone, Debug)]
+pub(super) struct Sums;
+
+impl Front for Sums {
+    #[inline(always)]
+    fn length(_: &[u8]) -> usize {
+        FRONT
+    }
+}
 
 bitflags! {
     #[derive(Clone, Copy, Debug)]
@@ -42,7 +55,7 @@ pub(super) fn is_tiny(strings: usize, bytes: usize, longest: usize) -> bool {
 /// The rows of a collection, and what else it needs when it is large.
 #[derive(Clone, Debug)]
 pub(super) enum Form<T: Row, X = ()> {
-    Small(Block<(), FRONT>),
+    Small(Block<(), Sums>),
     Large(Arc<Large<T, X>>),
 }
 
@@ -80,7 +93,7 @@ fn bytes_of(small: &[u8]) -> u64 {
 }
 
 /// Follows a change of the bytes that a small form has in a snapshot.
-fn recount(block: &mut Block<(), FRONT>, old: u64, new: u64) {
+fn recount(block: &mut Block<(), Sums>, old: u64, new: u64) {
     let front = block.parts_mut().1;
     let bytes = u16::try_from(bytes_of(front) + new - old).expect("it is small");
     front[BYTES..FLAGS].copy_from_slice(&bytes.to_le_bytes());
@@ -202,10 +215,7 @@ impl<T: Row, X> Default for Form<T, X> {
 #[inline]
 fn write<T: Row>(view: T::View<'_>, out: &mut Writer) -> u64 {
     assert!(T::write(view, out).is_none(), "a page has no long strings");
-    T::bytes(Raw {
-        bytes: out,
-        spill: None,
-    })
+    T::bytes(Raw::new(out, None))
 }
 
 impl<T: Row, X: Clone + Default> Form<T, X> {
@@ -335,12 +345,7 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
         };
         let mut out = Writer::new(IN_ROW);
         let bytes = write::<T>(view, &mut out);
-        let tag = || {
-            run_of::<T>(block.bytes()).tag(T::number(Raw {
-                bytes: &out,
-                spill: None,
-            }))
-        };
+        let tag = || run_of::<T>(block.bytes()).tag(T::number(Raw::new(&out, None)));
         let tag = place.tag.unwrap_or_else(tag);
         block.insert(place.row(), (tag, &out));
         recount(block, 0, bytes);

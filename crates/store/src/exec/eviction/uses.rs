@@ -41,7 +41,7 @@ impl PartialEq for Uses {
 impl Uses {
     /// When a key was last used, and whether that was a read, which comes after a write of the same time.
     pub(super) fn last(&self, db: u8, entry: &Entry<'_>) -> (u64, bool) {
-        let read = self.reads.get(&hash_pair(db.into(), entry.key));
+        let read = self.reads.get(&hash_pair(db.into(), &entry.key.whole()));
         (entry.version, false).max(read.map_or((0, false), |time| (*time, true)))
     }
 

@@ -67,7 +67,10 @@ impl Kv {
                 Policy::AllKeysLru | Policy::VolatileLru => entry.version,
                 Policy::AllKeysLfu | Policy::VolatileLfu => {
                     // Of keys with the same counter, the one that was written first goes first.
-                    let counter = self.uses.frequencies.of(&self.space, *db, entry.key);
+                    let counter = self
+                        .uses
+                        .frequencies
+                        .of(&self.space, *db, &entry.key.whole());
                     u64::from(counter) << 56 | entry.version.min(u64::MAX >> 8)
                 }
                 Policy::VolatileTtl => self.space.clocks().left(entry.expires),
@@ -85,7 +88,10 @@ impl Kv {
             let Reverse((_, is_final, at)) = ranks.pop()?;
             let (db, entry) = sample[at];
             if is_final {
-                put_words(&[&[db], entry.key, &entry.version.to_le_bytes()], &mut op);
+                put_words(
+                    &[&[db], &entry.key.whole(), &entry.version.to_le_bytes()],
+                    &mut op,
+                );
                 (left, missing) = (left - 1, missing.saturating_sub(weight(entry)));
             } else {
                 ranks.push(Reverse((self.uses.last(db, &entry), true, at)));
@@ -129,7 +135,7 @@ impl Kv {
                 false => database.stored(database.expiring_key(position)?)?,
             };
             // A key of a slot that is arriving has never been used, so it would be every op's victim, and stay.
-            let stays = is_lock(db, entry.key) || self.space.is_hidden(db, entry.key);
+            let stays = is_lock(db, &entry.key.whole()) || self.space.hides(db, entry.key);
             (!stays).then_some((db, entry))
         };
         (0..count).filter_map(draw).collect()
