@@ -303,10 +303,9 @@ fn data_takes_little_memory_and_no_more_than_its_footprint() {
         });
         (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
         let (bytes, footprint) = (allocated(&mut store.kv), store.kv.footprint());
-        assert!(
-            bytes <= footprint.min(most * COUNT),
-            "{line}: {bytes} bytes, and a footprint of {footprint}"
-        );
+        let each = [bytes, footprint].map(|all| all.div_ceil(COUNT));
+        println!("{line}: bytes and footprint {each:?}");
+        assert!(bytes <= footprint.min(most * COUNT), "{line}");
     }
 }
 
