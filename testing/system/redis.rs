@@ -19,6 +19,7 @@ mod leases;
 mod listeners;
 mod lock;
 mod memory;
+mod memory_limit;
 mod metrics;
 mod native_port;
 mod page;

@@ -38,6 +38,8 @@ const ALL: &[&str] = &[
     "sim/sim::seeds::a_thousand",
     // It writes 20 GiB.
     "cli/system::redis::footprint::large_disks_",
+    // It fills three replicas of 1 GiB several times.
+    "cli/system::redis::memory_limit::",
     // These need Valkey 9 and Redis 8.8 in PATH.
     "cli/system::redis::aof::later::",
     "cli/system::redis::cluster::against_redis::later::",
