@@ -9,7 +9,7 @@ use crate::{FEATURES, api, packages, python, tidy};
 type Check = fn() -> Result<()>;
 
 /// Every check with its name, fastest first.
-pub(crate) const ALL: &[(&str, Check)] = &[
+const ALL: &[(&str, Check)] = &[
     ("format", || run(&["fmt", "--all", "--check"])),
     ("tidy", tidy::check),
     ("packages", packages::pack),
@@ -18,18 +18,41 @@ pub(crate) const ALL: &[(&str, Check)] = &[
     ("lints", lints),
     ("documentation", documentation),
     ("public API", api::check),
+    ("mutations compile", mutations_compile),
 ];
 
+/// Runs every check. A failed one doesn't stop the others.
 pub(crate) fn verify() -> Result<()> {
     tools::provide(Needed::Lints)?;
-    ALL.iter()
-        .try_for_each(|(name, check)| Part::new(name).run(check))
+    let mut failed = Vec::new();
+    for (name, check) in ALL {
+        if let Err(error) = Part::new(name).run(check) {
+            println!("{name}: {error:#}");
+            failed.push(*name);
+        }
+    }
+    if !failed.is_empty() {
+        bail!("FAILED {}", failed.join(", "));
+    }
+    Ok(())
 }
 
 fn lints() -> Result<()> {
     let clippy = ["clippy", "--quiet", "--workspace", "--all-targets"];
     let strict = ["--profile", "ci", "--", "-D", "warnings"];
     run(&[&clippy[..], FEATURES, &strict].concat())
+}
+
+/// Only `cargo xtask test --all` runs the mutation tests. Clippy gives a flag to our crates alone, so this reuses their dependencies.
+fn mutations_compile() -> Result<()> {
+    let clippy = ["clippy", "--quiet", "--workspace", "--test=sim"];
+    let flags = [
+        "--profile=ci",
+        "--",
+        "--cfg=electrode_mutations",
+        "-Awarnings",
+    ];
+    run(&[&clippy[..], FEATURES, &flags].concat())
 }
 
 /// Builds the documentation, which finds links that lead nowhere.

@@ -2,11 +2,11 @@
 //! --help`).
 
 use std::ffi::OsString;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{CargoFailed, Part, cargo, root, target};
+use crate::cargo::{CargoFailed, Part, cargo, target};
 
 /// Runs the simulator with these arguments. `--mutations` runs the test that removes one rule after
 /// the other.
@@ -55,25 +55,4 @@ fn mutations() -> Result<()> {
         return Err(CargoFailed::new("test electrode-sim").into());
     }
     Ok(())
-}
-
-/// Runs `work`, and meanwhile builds the mutation tests on the CPUs that it leaves idle. If that
-/// build fails, the one before the tests' run reports it.
-pub(crate) fn while_building_mutations<T>(work: impl FnOnce() -> T) -> Result<T> {
-    let tests = mutation_tests()?;
-    let mut command = Command::new("nice");
-    command.args(["-n", "19"]).arg(tests.get_program());
-    command.args(tests.get_args()).arg("--no-run");
-    for (name, value) in tests.get_envs() {
-        match value {
-            Some(value) => command.env(name, value),
-            None => command.env_remove(name),
-        };
-    }
-    command.current_dir(root());
-    let build = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let mut build = build.context("starting the build of the mutation tests")?;
-    let result = work();
-    build.wait()?;
-    Ok(result)
 }

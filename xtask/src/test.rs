@@ -15,9 +15,9 @@ use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 use electrode_testkit::setup::Setup;
 
+use crate::FEATURES;
 use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
-use crate::{FEATURES, checks, sim};
 use report::Report;
 use sandbox::Sandbox;
 use schedule::Planned;
@@ -32,7 +32,7 @@ pub(crate) struct Test {
     #[argh(positional)]
     filter: Option<String>,
 
-    /// run everything: also the gate, all set-ups, all seeds, programs written for Redis, `cargo install`, and every VM scenario on every kernel
+    /// run everything: also the gate, all set-ups, all seeds, the mutations, programs written for Redis, `cargo install`, and every VM scenario on every kernel
     #[argh(switch)]
     all: bool,
 
@@ -45,7 +45,7 @@ pub(crate) struct Test {
     setup: Option<Setup>,
 }
 
-/// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, mutations, real clients, Nix, some VMs
+/// run what CI adds to `test`: lints, docs, packages, API listings, more seeds, real clients, Nix, some VMs
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "gate")]
 pub(crate) struct Gate {}
@@ -88,14 +88,15 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
         }
         (None, true) => {
             let suites = build(Needed::Gate)?;
-            run(&suites, |_, _| true, Mode::Full, &mut report)?;
-            for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
-                run(&under(&suites, setup), |_, _| true, Mode::Full, &mut report)?;
-            }
-            gate_checks(&suites, &mut report)?;
+            with_checks(&suites, &mut report, "--all", |report| {
+                run(&suites, |_, _| true, Mode::Full, report)?;
+                for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
+                    run(&under(&suites, setup), |_, _| true, Mode::Full, report)?;
+                }
+                Ok(())
+            })?;
             report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
             report.command("installation", &mut xtask(&["install"])?);
-            report.command("virtual machines", &mut xtask(&["vm", "--all"])?);
         }
     }
     report.close()
@@ -107,19 +108,9 @@ pub(crate) fn gate() -> Result<()> {
     let chosen = |suite: &Suite, test: &str| {
         matches!(tiers::of(&suite.qualified(test)), Tier::Scaled | Tier::Gate)
     };
-    sim::while_building_mutations(|| -> Result<()> {
-        run(&suites, chosen, Mode::Full, &mut report)?;
-        gate_checks(&suites, &mut report)?;
-        // Most of these scenarios use one CPU.
-        report.commands([
-            ("virtual machines", &mut xtask(&["vm", "--test"])?),
-            (
-                "mutations",
-                xtask(&["sim", "--mutations"])?.env("ONLY_RECORDED", "1"),
-            ),
-        ]);
-        Ok(())
-    })??;
+    with_checks(&suites, &mut report, "--test", |report| {
+        run(&suites, chosen, Mode::Full, report).map(drop)
+    })?;
     report.close()
 }
 
@@ -189,29 +180,36 @@ fn repeat_in_sandbox(suites: &[Suite]) -> Result<()> {
     report.failures()
 }
 
-/// The checks, and beside them the sandbox, whose tests mostly wait.
-fn gate_checks(suites: &[Suite], report: &mut Report) -> Result<()> {
+/// Runs `tests`, and the rest of the gate with the VM scenarios that the flag `machines` selects.
+fn with_checks(
+    suites: &[Suite],
+    report: &mut Report,
+    machines: &str,
+    tests: impl FnOnce(&mut Report) -> Result<()>,
+) -> Result<()> {
+    // Tests of groups mostly wait, so the lints get the CPU time that those leave.
+    let mut verify = Command::new("nice");
+    verify.args(["-n", "19"]).arg(xtask(&[])?.get_program());
     thread::scope(|scope| {
-        let sandbox = scope.spawn(|| Part::new("sandbox").run(|| repeat_in_sandbox(suites)));
-        let checked = other_checks(report);
-        report.check(
-            "sandbox",
-            sandbox.join().unwrap_or_else(|it| panic::resume_unwind(it)),
-        );
-        checked
-    })
-}
-
-/// The gate without its test binaries, mutations and virtual machines. A failed check doesn't stop the others.
-fn other_checks(report: &mut Report) -> Result<()> {
-    for (name, check) in checks::ALL {
-        report.check(name, Part::new(name).run(check));
-    }
+        let verifying = scope.spawn(|| tools::output_of(verify.arg("verify")));
+        tests(report)?;
+        let repeated = Part::new("sandbox").run(|| repeat_in_sandbox(suites));
+        report.check("sandbox", repeated);
+        let verified = verifying
+            .join()
+            .unwrap_or_else(|it| panic::resume_unwind(it));
+        report.check("verify", verified.map(|output| print!("{output}")));
+        anyhow::Ok(())
+    })?;
     let mut doc_tests = cargo();
     doc_tests.args(["test", "--quiet", "--doc", "--workspace", "--no-fail-fast"]);
     doc_tests.args(["--profile", "ci"]).args(FEATURES);
-    report.command("doc tests", &mut doc_tests);
+    // Both of the next steps may install packages, so they don't overlap.
     report.command("nix", &mut xtask(&["nix"])?);
+    report.commands([
+        ("virtual machines", &mut xtask(&["vm", machines])?),
+        ("doc tests", &mut doc_tests),
+    ]);
     Ok(())
 }
 

@@ -95,6 +95,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",
     "cli/system::redis::footprint::full_disks",
+    "cli/system::redis::footprint::memory_returns_although_the_history",
     "cli/system::redis::memory::",
     "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",

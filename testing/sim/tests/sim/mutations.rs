@@ -228,7 +228,7 @@ fn search(seeds: u64, rule: Option<Rule>) -> (Option<Failure>, u64) {
 fn every_rule_that_is_taken_out_is_noticed() {
     let _exclusive = crate::exclusive();
     let wanted = std::env::var("MUTATION").ok();
-    // The gate sets this, since the search for a rare mutation's first seed can take ten minutes.
+    // A short run sets this, since the search for a rare mutation's first seed can take ten minutes.
     let only_recorded = std::env::var_os("ONLY_RECORDED").is_some();
     let mut missed = Vec::new();
     let known = std::fs::read_to_string(KNOWN).unwrap();
