@@ -289,6 +289,12 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         words.last(&format!("handling signals: {error}"));
         return ExitCode::FAILURE;
     }
+    // Where huge pages are always on, the kernel would refill the gaps that the allocator has returned.
+    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
+        tracing::warn!(
+            "huge pages stay on, so memory may exceed its limit ({error}): write madvise to /sys/kernel/mm/transparent_hugepage/enabled"
+        );
+    }
     #[cfg(feature = "mimalloc")]
     if let Err(error) = allocator::return_freed_memory() {
         words.last(&format!(
