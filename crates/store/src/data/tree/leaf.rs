@@ -468,6 +468,25 @@ impl<T: Row> Leaf<T> {
         bisect(1..page.len() - 1, |at| 2 * before(at) < before(page.len()))
     }
 
+    /// The position, near the end of an overfull leaf, before which its rows take the least memory each. With all rows
+    /// but one, every leaf of a queue or of a loaded checkpoint could just exceed a size class.
+    pub(super) fn densest_end(&self) -> usize {
+        /// A leaf's share of the nodes above it.
+        const ABOVE: usize = 80;
+        let (run, most) = (self.run(), self.len() - 1);
+        let front = Block::<Head<T::Spill>, T>::OVERHEAD + self.0.front().len();
+        let cost = |rows: &usize| {
+            let spills = self.0.head().spills_before(*rows) * size_of::<T::Spill>();
+            let shared = self.further_prefix(*rows) * (rows - 1);
+            let block = (front + run.page.used_by(*rows)).saturating_sub(shared);
+            ((ABOVE + size_class(block) + size_class(spills)) << 8) / rows
+        };
+        (most - most / 4..=most)
+            .rev()
+            .min_by_key(cost)
+            .unwrap_or(most)
+    }
+
     pub(super) fn split_off(&mut self, at: usize) -> Leaf<T> {
         let (mut head, page) = (self.0.take_head(), self.0.page());
         let mut upper = Head {
@@ -492,7 +511,7 @@ impl<T: Row> Leaf<T> {
         if T::TAGS == Tags::Ordered {
             // Keys that ascend will fill a range like that of the leaf before.
             let range = self.number(at - 1) - self.number(0);
-            right.rescale(if right.len() == 1 { range } else { 0 });
+            right.rescale(if 2 * right.len() < at { range } else { 0 });
             let tags = self.0.page().tags();
             if tags.chunk_by(u8::eq).count() < tags.len() * 2 / 3 {
                 self.rescale(0);
@@ -522,15 +541,23 @@ impl<T: Row> Leaf<T> {
         self.0 = Block::new(self.0.take_head(), &front, T::TAGS != Tags::None, &rows);
     }
 
-    /// Takes the longest prefix. A single row would lose it to the next one, and spilled names gain nothing by it.
-    fn extend_prefix(&mut self) {
-        if !T::HAS_PREFIX || self.len() < 2 {
-            return;
+    /// How many bytes the prefix of its first rows could gain. A single row would lose them to the next one, and spilled
+    /// names gain nothing by them.
+    fn further_prefix(&self, rows: usize) -> usize {
+        if !T::HAS_PREFIX || rows < 2 {
+            return 0;
         }
-        let [first, last] = [0, self.len() - 1].map(|at| T::name(self.run().raw(at)));
-        let more = &first[..shared_length(&first, &last)];
-        if !more.is_empty() && self.prefix().len() + first.len().max(last.len()) <= T::LONGEST {
-            self.set_prefix(&[self.prefix(), more].concat());
+        let [first, last] = [0, rows - 1].map(|at| T::name(self.run().raw(at)));
+        match self.prefix().len() + first.len().max(last.len()) <= T::LONGEST {
+            true => shared_length(&first, &last),
+            false => 0,
+        }
+    }
+
+    /// Takes the longest prefix.
+    fn extend_prefix(&mut self) {
+        if let more @ 1.. = self.further_prefix(self.len()) {
+            self.set_prefix(&[self.prefix(), &T::name(self.run().raw(0))[..more]].concat());
         }
     }
 

@@ -65,7 +65,7 @@ pub(crate) fn shortest_above<'a>(low: &[u8], high: &'a [u8]) -> &'a [u8] {
     high.get(..=shared_length(low, high)).unwrap_or(high)
 }
 
-/// Whether a change is at the start or at the end of the tree. A node is split right there, so that queues and
+/// Whether a change is at the start or at the end of the tree. A node is split near that edge, so that queues and
 /// ascending keys leave full nodes behind.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Edges {
@@ -142,7 +142,7 @@ impl<T: Row> Inner<T> {
 fn split<T: Row>(leaf: &mut Leaf<T>, changed: usize, edges: Edges) -> Child<T> {
     let at = match changed {
         0 if edges.is_first => 1,
-        _ if edges.is_last && changed + 1 == leaf.len() => changed,
+        _ if edges.is_last && changed + 1 == leaf.len() => leaf.densest_end(),
         _ => leaf.middle(),
     };
     let separator = Separator::between::<T>(leaf.run().raw(at - 1), leaf.run().raw(at));

@@ -151,6 +151,11 @@ impl<'a> Page<'a> {
         self.layout.rows + self.start(self.len())
     }
 
+    /// The same for a page of its first rows.
+    pub(super) fn used_by(&self, rows: usize) -> usize {
+        Layout::new(rows, self.layout.width, self.layout.has_tags).rows + self.start(rows)
+    }
+
     #[inline(always)]
     pub(super) fn row(&self, at: usize) -> &'a [u8] {
         debug_assert!(at < self.len());
