@@ -53,8 +53,9 @@ mod packed {
     /// A deadline in that row, and its row in the schedule without the key.
     pub(super) const DEADLINE: u64 = 18;
 
-    /// The longest string that counts as a part of its leaf, and what a longer one leaves there.
-    pub(super) const IN_LEAF: u64 = 80;
+    /// The longest key and string that count as a part of their leaf, and what a longer one leaves there.
+    pub(super) const KEY_IN_LEAF: u64 = 80;
+    pub(super) const STRING_IN_LEAF: u64 = 128;
     pub(super) const SPILL: u64 = 24;
 
     /// The front of a collection's page. With more bytes than these it has an allocation of its own.
@@ -68,7 +69,12 @@ mod packed {
     /// A sorted set with more members or bytes has each member twice.
     pub(super) const RANKED_ONCE: (u64, u64) = (128, 10_000);
 
-    /// Bytes in leaves count half as much again: for their size class, and for copies while a checkpoint is in use.
+    /// A key's row counts a quarter more, for its leaf's size class and the nodes above it.
+    pub(super) fn of_row(bytes: u64) -> u64 {
+        bytes + bytes / 4
+    }
+
+    /// A collection's rows count half as much again, since their sum doesn't show which elements are spilled.
     pub(super) fn in_leaves(bytes: u64) -> u64 {
         bytes + bytes / 2
     }
@@ -89,7 +95,10 @@ pub(crate) enum Estimate {
 #[inline(always)]
 pub(crate) fn footprints(entry: &Entry<'_>) -> [u64; 3] {
     let length = entry.key.len() as u64;
-    let ((key, long_key), expires) = (packed_string(length), u64::from(entry.expires != 0));
+    let ((key, long_key), expires) = (
+        packed_string(length, packed::KEY_IN_LEAF),
+        u64::from(entry.expires != 0),
+    );
     let first = KEY
         + expires * DEADLINE
         + if length > IN_PLACE {
@@ -97,21 +106,20 @@ pub(crate) fn footprints(entry: &Entry<'_>) -> [u64; 3] {
         } else {
             0
         };
-    let (value, groups, (in_leaves, apart)) = match entry.value.text() {
+    let (value, groups, (in_row, apart)) = match entry.value.text() {
         Some(text) => (
             of_string(text.len() as u64),
             0,
-            packed_string(text.len() as u64),
+            packed_string(text.len() as u64, packed::STRING_IN_LEAF),
         ),
         None => {
             let (first, groups, packed) = of_collection(&entry.value);
-            (first, groups, (packed, 0))
+            (first, groups, (0, packed::in_leaves(packed)))
         }
     };
-    let packed =
-        packed::in_leaves(packed::KEY + key + expires * (packed::DEADLINE + key) + in_leaves)
-            + long_key
-            + apart;
+    let packed = packed::of_row(packed::KEY + key + expires * (packed::DEADLINE + key) + in_row)
+        + long_key
+        + apart;
     [
         first + value,
         first + value + groups,
@@ -121,9 +129,9 @@ pub(crate) fn footprints(entry: &Entry<'_>) -> [u64; 3] {
 
 /// A string's bytes in its leaf, and elsewhere.
 #[inline]
-fn packed_string(bytes: u64) -> (u64, u64) {
+fn packed_string(bytes: u64, longest: u64) -> (u64, u64) {
     match bytes {
-        ..=packed::IN_LEAF => (bytes, 0),
+        _ if bytes <= longest => (bytes, 0),
         // The header of these is a third of the usual one.
         _ if bytes < 256 => (packed::SPILL, allocation(bytes - 16)),
         _ => (packed::SPILL, allocation(bytes)),

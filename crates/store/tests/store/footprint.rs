@@ -310,6 +310,29 @@ fn data_takes_little_memory_and_no_more_than_its_footprint() {
 }
 
 #[test]
+fn keys_of_any_size_fit_their_footprint_and_fill_their_leaves_after_a_restart() {
+    const COUNT: u64 = 3000;
+    for key in [8, 37, 80, 81] {
+        for value in (0..140).step_by(7).chain([128, 129, 256]) {
+            let mut store = Store::default();
+            let mut lines = (0..COUNT).map(|number| {
+                let random = electrode_vr::SplitMix64(number).next() >> 32;
+                format!("set {random:x<key$x} {:0value$}", 0)
+            });
+            (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
+            let mut restored = Kv::default();
+            restored.add(&store.kv.piece(0, usize::MAX)).unwrap();
+            let sizes = [
+                store.kv.footprint(),
+                allocated(&mut store.kv),
+                allocated(&mut restored),
+            ];
+            assert!(sizes.iter().rev().is_sorted(), "{key}, {value}: {sizes:?}");
+        }
+    }
+}
+
+#[test]
 fn level_5_lowers_the_footprint_and_a_snapshot_keeps_that() {
     let (mut kv, context) = (
         Kv::default(),
@@ -324,5 +347,5 @@ fn level_5_lowers_the_footprint_and_a_snapshot_keeps_that() {
     kv.advance(&context.at_level(level::FINGERPRINTS));
     let mut restored = Kv::default();
     restored.add(&kv.piece(0, usize::MAX)).unwrap();
-    assert_eq!([kv.footprint(), restored.footprint()], [112; 2]);
+    assert_eq!([kv.footprint(), restored.footprint()], [93; 2]);
 }
