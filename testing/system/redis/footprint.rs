@@ -114,6 +114,46 @@ fn memory_returns_although_each_page_keeps_a_value() {
 }
 
 #[test]
+fn memory_returns_although_the_history_has_a_deleted_value_in_each_page() {
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards],
+        "it measures one group's own data",
+    ) {
+        return;
+    }
+    let group = Group::start_with(&["--memory-limit-mib=256"]);
+    let mut connection = connect(&group, group.primary());
+    // Only database 0 has a history.
+    let mut other = connect(&group, group.primary());
+    redis::cmd("SELECT").arg(1).exec(&mut other).unwrap();
+    for key in 0..1500 {
+        let writer = if key % 20 == 0 {
+            &mut connection
+        } else {
+            &mut other
+        };
+        let () = writer.set(key, value(key)).unwrap();
+    }
+    let () = connection.del((0..1500).collect::<Vec<_>>()).unwrap();
+    redis::cmd("FLUSHDB").exec(&mut other).unwrap();
+    group.wait_equal();
+    let has_returned = |index| group.memory_mib(index, "RssAnon").unwrap() < 80;
+    group.poll("the memory's return", || {
+        (0..3).all(has_returned).then_some(())
+    });
+}
+
+#[test]
+fn replicas_take_no_huge_pages() {
+    if setup::skips(&[Part::Shards], "it reads the status of one process") {
+        return;
+    }
+    let group = Group::start();
+    let status = fs::read_to_string(format!("/proc/{}/status", group.pid(0).unwrap())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
+#[test]
 fn a_start_executes_a_log_that_is_longer_than_peers_would_take() {
     if setup::skips(&[Part::SmallLimit], "its data exceed the limit") {
         return;

@@ -66,7 +66,7 @@ fn wait_compact(group: &Group) {
             let metric = |name| group.metric(replica, name).map(|bytes| bytes >> 20);
             let data = metric("store_allocated_bytes")?;
             let resident = group.memory_mib(replica, "RssAnon")?;
-            let is_true = data <= resident && data <= metric("store_footprint_bytes")? + 1;
+            let is_true = data <= resident && data <= metric("store_footprint_bytes")? + 8;
             (is_true && resident <= data + data / 5 + 48).then_some((data, resident))
         });
         sizes.into_iter().collect::<Option<Vec<_>>>()
@@ -120,5 +120,14 @@ fn a_cache_keeps_its_limit_with_checkpoints_a_recovery_and_values_that_grow() {
         assert_peaks(&group, &format!("values of {bytes} bytes"));
     }
     wait_compact(&group);
+    // The history of changes keeps the last long values, which are spread over many pages.
+    send(
+        &group,
+        "DEL",
+        (HOT.start..next).filter(|number| number % 50 != 0),
+        0,
+    );
+    wait_compact(&group);
+    assert_peaks(&group, "deletions");
     group.wait_equal();
 }

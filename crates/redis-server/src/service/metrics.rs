@@ -40,7 +40,7 @@ impl Service {
             ),
             (
                 "store_allocated_bytes",
-                "Memory that is allocated for the keys and values, as it was last counted.",
+                "Memory that is allocated for the keys and values: the last count, scaled by the change of the footprint.",
                 self.machine.allocated_bytes(),
             ),
             (

@@ -27,7 +27,7 @@ const SPARSE: usize = 92;
 const WORTHWHILE: u64 = 48;
 
 /// Visiting an allocation takes as long as copying so many bytes.
-const VISIT: usize = 512;
+pub(crate) const VISIT: usize = 512;
 
 /// Data that a [`Pass`] can move.
 pub(crate) trait Relocate {
@@ -78,9 +78,9 @@ impl Pass {
     }
 
     /// Works as long as it takes to copy about so many bytes. Returns whether the pass is over; the next step then begins another.
-    pub(crate) fn step(&mut self, data: &mut dyn Relocate, bytes: usize) -> bool {
+    pub(crate) fn step(&mut self, parts: &mut [&mut dyn Relocate], bytes: usize) -> bool {
         (self.budget, self.is_paused) = (bytes.max(1), false);
-        data.relocate(self);
+        self.all(parts);
         if self.is_paused {
             return false;
         }
@@ -117,6 +117,13 @@ impl Pass {
 
     pub(crate) fn all(&mut self, parts: &mut [&mut dyn Relocate]) {
         self.each(parts.len(), &mut |pass, at| parts[at].relocate(pass));
+    }
+
+    /// Visits allocations that share pages with the data, but don't count as [`Pass::allocated_bytes`].
+    pub(crate) fn uncounted(&mut self, visit: impl FnOnce(&mut Pass)) {
+        let counted = self.counted;
+        visit(self);
+        self.counted = counted;
     }
 
     /// Visits an allocation of so many bytes with so many references. If it is to be moved, `copy` does that, and returns the new address.
@@ -223,6 +230,14 @@ impl Pass {
     /// Visits the items of a vector, and then moves that too.
     pub(crate) fn items<T>(&mut self, items: &mut Vec<T>, visit: impl Fn(&mut T, &mut Pass)) {
         self.each(items.len(), &mut |pass, at| visit(&mut items[at], pass));
+        self.buffer(items);
+    }
+
+    /// Visits a vector's own allocation.
+    pub(crate) fn buffer<T>(&mut self, items: &mut Vec<T>) {
+        if items.capacity() == 0 {
+            return;
+        }
         self.offer(
             items.as_ptr(),
             (items.capacity() * size_of::<T>(), 1),

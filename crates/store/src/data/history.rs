@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use electrode_vr::rules::{Rule, kept};
 
+use super::defrag::{Pass, Relocate};
 use super::value::{Joined, Text, Value, ValueRef};
 use crate::answer::write_varint;
 use crate::kv::{Changed, KvResult, MAX_ANSWER_BYTES, MAX_RESULT_BYTES, NewValue};
@@ -239,6 +240,18 @@ impl Clone for History {
 impl PartialEq for History {
     fn eq(&self, _: &History) -> bool {
         true
+    }
+}
+
+/// After a deletion it has the last references to long values, each of which could keep a whole page.
+impl Relocate for History {
+    fn relocate(&mut self, pass: &mut Pass) {
+        pass.each(self.blocks.len(), &mut |pass, at| {
+            pass.uncounted(|pass| {
+                pass.items(&mut self.blocks[at].shared, Relocate::relocate);
+                pass.buffer(&mut self.blocks[at].records);
+            });
+        });
     }
 }
 

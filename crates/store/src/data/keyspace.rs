@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use electrode_vr::Context;
 
 use super::clocks::Clocks;
-use super::defrag::Pass;
+use super::defrag::{Pass, Relocate};
 use super::footprint::Estimate;
 use super::history::Recent;
 use super::tree::{Tree, TreePath};
@@ -118,6 +118,12 @@ fn expiring_fields(value: ValueRef<'_>) -> usize {
     value.deadlines().map_or(0, |it| it.by_field().len())
 }
 
+impl Relocate for Keyspace {
+    fn relocate(&mut self, pass: &mut Pass) {
+        self.databases.relocate(pass);
+    }
+}
+
 impl Keyspace {
     /// An op begins in database 0: time goes on, and some keys and fields that have expired are removed.
     pub(crate) fn begin(&mut self, context: &Context) {
@@ -201,11 +207,6 @@ impl Keyspace {
 
     pub(crate) fn has_clones(&self) -> bool {
         !self.clones.is_unique()
-    }
-
-    /// As [`Pass::step`].
-    pub(crate) fn defragment(&mut self, pass: &mut Pass, bytes: usize) -> bool {
-        pass.step(&mut self.databases, bytes)
     }
 
     /// The bytes that count for the memory limit.

@@ -23,13 +23,11 @@ impl Schedule {
         self.0.iter().map(Tree::len).sum()
     }
 
-    /// The name at a position. Those on the wall clock come first.
-    pub(crate) fn get(&self, position: usize) -> Option<&[u8]> {
-        let due = match position.checked_sub(self.0[0].len()) {
-            None => self.0[0].get(position),
-            Some(position) => self.0[1].get(position),
-        };
-        due.map(|(_, name)| name.text())
+    /// The names from a position on. Those on the wall clock come first.
+    pub(crate) fn names_from(&self, position: usize) -> impl Iterator<Item = &[u8]> {
+        let starts = [position, position.saturating_sub(self.0[0].len())];
+        let rows = (self.0.iter().zip(starts)).flat_map(|(tree, start)| tree.iter_from(start));
+        rows.map(|(_, name)| name.text())
     }
 
     /// The name that expires first on each clock, behind its deadline.

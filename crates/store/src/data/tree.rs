@@ -533,6 +533,13 @@ impl<'a, T: Row> Range<'a, T> {
         }
     }
 
+    /// Starts to load the beginnings of the next rows of its leaf into the processor's cache.
+    pub(crate) fn prefetch_rows(&self, count: usize) {
+        let rows = (self.at..self.run.len()).take(count);
+        rows.filter_map(|at| self.run.page.row(at).first())
+            .for_each(prefetch);
+    }
+
     /// For a long walk, after each row: starts to load the spills of a new leaf, and the next leaf, into the processor's cache.
     #[inline]
     pub(crate) fn prefetch_ahead(&self) {

@@ -4,6 +4,7 @@
 //! [`Quota::is_reached`] affect the state. The choice may use knowledge that replicas don't share.
 
 mod frequencies;
+mod ranks;
 #[cfg(test)]
 mod tests;
 mod uses;
@@ -117,8 +118,8 @@ impl Quota {
             .databases()
             .filter(move |(db, _)| may_help && *db != INTERNAL);
         let entries = databases.flat_map(|(db, database)| {
-            (0..database.expiring())
-                .filter_map(move |at| Some((db, database.stored(database.expiring_key(at)?)?)))
+            let keys = database.expiring_keys(0);
+            keys.filter_map(move |key| Some((db, database.stored(key)?)))
         });
         let (mut bytes, mut memory) = (space.used_bytes(), space.footprint());
         entries.map(move |(db, entry)| {
@@ -137,17 +138,20 @@ impl Quota {
         if is_off || space.clocks().elapsed.is_none() {
             return false;
         }
-        space.databases().any(|(db, database)| {
-            let locks = match db {
-                INTERNAL => return false,
+        let mut databases = space.databases().filter(|(db, _)| *db != INTERNAL);
+        // Every write to a full cache comes here, and its first key mostly decides.
+        databases.any(|(db, database)| {
+            let locks = || match db {
                 0 => database.positions_with(LOCKS).len(),
                 _ => 0,
             };
             if self.policy.takes_all_keys() {
-                return database.entries().len() > locks;
+                let entries = database.entries();
+                return !entries.is_empty()
+                    && (!is_lock(db, &entries.first().key.whole()) || entries.len() > locks());
             }
-            let mut first = (0..VISITED).map_while(|at| database.expiring_key(at));
-            database.expiring() > locks || first.any(|key| !is_lock(db, key))
+            let mut first = database.expiring_keys(0).take(VISITED);
+            first.any(|key| !is_lock(db, key)) || database.expiring() > locks()
         })
     }
 }

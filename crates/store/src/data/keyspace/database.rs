@@ -130,9 +130,9 @@ impl Database {
         self.due().len()
     }
 
-    /// The key at a position among those with a deadline.
-    pub(crate) fn expiring_key(&self, position: usize) -> Option<&[u8]> {
-        self.due().get(position)
+    /// The keys with a deadline, from a position among them on.
+    pub(crate) fn expiring_keys(&self, position: usize) -> impl Iterator<Item = &[u8]> {
+        self.due().names_from(position)
     }
 
     /// The positions of the entries whose keys have this prefix.

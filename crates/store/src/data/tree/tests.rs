@@ -180,7 +180,7 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
                     key,
                     (random.next() % 100 < percent).then(|| value(&mut random)),
                 );
-                pass.step(&mut tree, 1);
+                pass.step(&mut [&mut tree], 1);
             }
             check_against(&tree, &model);
             check_against(&before, &known);

@@ -4,12 +4,9 @@
 //! minute. A replica reports a counter only when it has grown, so a hot key costs few reports. The others
 //! keep the higher of the two values.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use electrode_vr::SplitMix64;
 
-use super::uses::record;
+use super::ranks::Ranks;
 use crate::Kv;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::hash_pair;
@@ -29,7 +26,7 @@ const COUNTER: u64 = u8::MAX as u64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Frequencies {
     /// By the keys' hashes, the millisecond in which each counter reaches 0.
-    ends: Arc<BTreeMap<u64, u64>>,
+    pub(super) ends: Ranks,
     /// The number of uses, which seeds the chance of each.
     uses: u64,
 }
@@ -41,14 +38,14 @@ fn name(db: u8, key: &[u8]) -> u64 {
 impl Frequencies {
     /// A key's counter.
     pub(crate) fn of(&self, space: &Keyspace, db: u8, key: &[u8]) -> u8 {
-        let end = self.ends.get(&name(db, key)).copied().unwrap_or(0);
+        let end = self.ends.get(name(db, key)).unwrap_or(0);
         u8::try_from(end.saturating_sub(space.now()).div_ceil(MINUTE)).unwrap_or(u8::MAX)
     }
 
     /// A key was evicted.
     pub(super) fn forget(&mut self, db: u8, key: &[u8]) {
-        if !self.ends.is_empty() {
-            Arc::make_mut(&mut self.ends).remove(&name(db, key));
+        if self.ends.len() > 0 {
+            self.ends.remove(name(db, key));
         }
     }
 }
@@ -81,9 +78,9 @@ impl Kv {
     pub(super) fn raise_counter(&mut self, report: u64) -> u64 {
         let (hash, keys) = (report & !COUNTER, self.len());
         let end = self.space.now().saturating_add((report & COUNTER) * MINUTE);
-        let ends = Arc::make_mut(&mut self.uses.frequencies.ends);
-        if ends.get(&hash).is_none_or(|known| *known < end) {
-            record(ends, hash, end, keys);
+        let ends = &mut self.uses.frequencies.ends;
+        if ends.get(hash).is_none_or(|known| known < end) {
+            ends.set(hash, end, keys);
         }
         report
     }

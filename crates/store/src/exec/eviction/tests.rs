@@ -24,7 +24,11 @@ fn header(kind: Kind) -> Vec<u8> {
 
 impl Pair {
     fn new(policy: Policy) -> Pair {
-        let [primary, backup] = [(); 2].map(|()| Kv::with_quota(QUOTA).evicting(policy));
+        Pair::with_quota(policy, QUOTA)
+    }
+
+    fn with_quota(policy: Policy, bytes: u64) -> Pair {
+        let [primary, backup] = [(); 2].map(|()| Kv::with_quota(bytes).evicting(policy));
         Pair {
             primary,
             backup,
@@ -217,10 +221,42 @@ fn a_group_of_level_1_refuses_writes_and_knows_no_eviction() {
 
 #[test]
 fn the_records_of_reads_do_not_outgrow_the_store() {
-    let mut pair = Pair::new(Policy::AllKeysLru);
-    (0..100).for_each(|number| assert!(pair.set(0, &number.to_string(), "")));
-    pair.apply(&Kv::uses_op(0, &(0..1000).collect::<Vec<_>>()));
-    assert!((100..140).contains(&pair.primary.uses.len()));
+    for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
+        let mut pair = Pair::new(policy);
+        (0..100).for_each(|number| assert!(pair.set(0, &number.to_string(), "")));
+        let hashes: Vec<_> = (0..1000).map(|number| number << 50).collect();
+        pair.apply(&Kv::uses_op(0, &hashes));
+        assert!((100..140).contains(&pair.primary.uses.len()), "{policy}");
+        assert!(pair.run(0, "flushall"));
+        let mut pass = crate::Defragmentation::default();
+        while !pair.primary.defragment(&mut pass, 1) {}
+        assert!(pair.primary.uses.len() < 10, "{policy}: without any read");
+    }
+}
+
+/// Large samples take runs of neighbours, and neighbours may be equally old.
+#[test]
+fn a_burst_of_writes_evicts_old_keys_in_any_order_of_their_names() {
+    for policy in [Policy::AllKeysLru, Policy::VolatileLru] {
+        for stride in [1, 7919, 29_999] {
+            let mut pair = Pair::with_quota(policy, 10 * QUOTA);
+            let key = |number: usize| format!("k{:05}", number * stride % 30_000);
+            for number in 0..30_000 {
+                assert!(match number % 300 {
+                    299 => pair.set(0, &key(number), " ex 99"),
+                    _ => pair.run(0, &format!("set {} {:066} ex 99", key(number), 0)),
+                });
+            }
+            assert!(pair.primary.used_bytes() < 10 * QUOTA);
+            let latest = (0..30_000).rev().take(pair.primary.len());
+            let exists = |number| pair.primary.describe(0, key(number).as_bytes()).is_some();
+            let kept = latest.take_while(|number| exists(*number)).count();
+            assert!(
+                kept > pair.primary.len() * 2 / 3,
+                "{policy}, {stride}: {kept}"
+            );
+        }
+    }
 }
 
 #[test]

@@ -2,11 +2,11 @@
 //! write, so only reads are recorded here. Fronts report them through the log, so a new primary knows
 //! them too. They are no part of the state: a restarted replica learns them again.
 
-use std::collections::BTreeMap;
-
 use super::Frequencies;
+use super::ranks::Ranks;
 use crate::Kv;
 use crate::batch::{Header, Kind, Marks};
+use crate::data::defrag::{Pass, Relocate};
 use crate::data::keyspace::Entry;
 use crate::data::value::hash_pair;
 
@@ -14,14 +14,10 @@ use crate::data::value::hash_pair;
 /// is far from being evicted, so a hot key costs few reports.
 const FRESH: usize = 16;
 
-/// The record that makes room for a new one is the oldest of so many.
-const COMPARED: usize = 8;
-
 /// What one replica knows of reads and evictions. Any two are equal, and a clone knows nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Uses {
-    /// By the keys' hashes. A hash table would stall the replica when it grows.
-    reads: BTreeMap<u64, u64>,
+    reads: Ranks,
     pub(crate) frequencies: Frequencies,
     pub(super) evicted: u64,
 }
@@ -41,27 +37,24 @@ impl PartialEq for Uses {
 impl Uses {
     /// When a key was last used, and whether that was a read, which comes after a write of the same time.
     pub(super) fn last(&self, db: u8, entry: &Entry<'_>) -> (u64, bool) {
-        let read = self.reads.get(&hash_pair(db.into(), &entry.key.whole()));
-        (entry.version, false).max(read.map_or((0, false), |time| (*time, true)))
+        let read = self.reads.get(hash_pair(db.into(), &entry.key.whole()));
+        (entry.version, false).max(read.map_or((0, false), |time| (time, true)))
+    }
+
+    /// As [`Ranks::trim`].
+    pub(crate) fn trim(&mut self, keys: usize, most: usize) -> bool {
+        self.reads.trim(keys, most) && self.frequencies.ends.trim(keys, most)
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.reads.len()
+        self.reads.len() + self.frequencies.ends.len()
     }
 }
 
-/// Records a key's rank in a store with so many keys. The records of removed keys fall behind, and make room.
-pub(super) fn record(ranks: &mut BTreeMap<u64, u64>, hash: u64, rank: u64, keys: usize) {
-    ranks.insert(hash, rank);
-    // Two for one, so that the records follow a store that has shrunk.
-    for _ in 0..2 {
-        if ranks.len() <= keys + keys / 4 + COMPARED {
-            break;
-        }
-        let next = ranks.range(hash..).chain(&*ranks).take(COMPARED);
-        let lowest = next.min_by_key(|(_, rank)| **rank).map(|(hash, _)| *hash);
-        ranks.remove(&lowest.expect("there are some"));
+impl Relocate for Uses {
+    fn relocate(&mut self, pass: &mut Pass) {
+        pass.all(&mut [&mut self.reads, &mut self.frequencies.ends]);
     }
 }
 
@@ -78,7 +71,7 @@ impl Kv {
             return None;
         }
         let hash = hash_pair(db.into(), key);
-        record(&mut self.uses.reads, hash, now, keys);
+        self.uses.reads.set(hash, now, keys);
         Some(hash)
     }
 
@@ -96,7 +89,7 @@ impl Kv {
         if self.policy().is_lru() {
             let (now, keys) = (self.changes(), self.len());
             for hash in body.as_chunks().0 {
-                record(&mut self.uses.reads, u64::from_le_bytes(*hash), now, keys);
+                self.uses.reads.set(u64::from_le_bytes(*hash), now, keys);
             }
         } else if self.counts_uses() {
             for report in body.as_chunks().0 {

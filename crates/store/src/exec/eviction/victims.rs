@@ -12,13 +12,17 @@ use crate::batch::commands::put_words;
 use crate::batch::{Header, Kind, Marks};
 
 use crate::data::keyspace::{Entry, INTERNAL};
+use crate::data::tree::{Purpose, SortKey, Together};
 
 /// At most one in so many sampled keys is evicted.
 const SAMPLES_PER_VICTIM: usize = 8;
 
-/// The fewest and the most samples for one op. The most take about a millisecond.
+/// The fewest and the most samples for one op.
 const LEAST_SAMPLES: usize = 64;
 const MOST_SAMPLES: usize = 2048;
+
+/// A large sample takes up to so many neighbours at each place, since finding a place costs far more than reading a key.
+const LONGEST_RUN: usize = 16;
 
 /// An op takes no further key at this size, so that it stays on the fast path.
 const OP_BYTES: usize = 9000;
@@ -121,23 +125,52 @@ impl Kv {
         }
         let total: usize = ranges.iter().map(|(_, range)| range.len()).sum();
         let count = count.min(total);
-        let draw = |stratum: usize| {
-            let (start, end) = (stratum * total / count, (stratum + 1) * total / count);
-            let mut at = start + (random.next() >> 1) as usize % (end - start);
-            let (db, position) = ranges.iter().find_map(|(db, range)| {
-                let position = range.clone().nth(at);
-                at = at.saturating_sub(range.len());
-                Some((*db, position?))
-            })?;
-            let database = self.space.database(db);
-            let entry = match policy.takes_all_keys() {
-                true => database.entries().get(position)?,
-                false => database.stored(database.expiring_key(position)?)?,
-            };
-            // A key of a slot that is arriving has never been used, so it would be every op's victim, and stay.
-            let stays = is_lock(db, &entry.key.whole()) || self.space.hides(db, entry.key);
-            (!stays).then_some((db, entry))
-        };
-        (0..count).filter_map(draw).collect()
+        let runs = count.div_ceil((count / LEAST_SAMPLES).clamp(1, LONGEST_RUN));
+        let mut sample = Vec::with_capacity(count);
+        for stratum in 0..runs {
+            let (start, end) = (stratum * total / runs, (stratum + 1) * total / runs);
+            // A run may start before its stratum, so that all keys have the same chance.
+            let length = count.div_ceil(runs);
+            let last = start + (random.next() >> 1) as usize % (end - start + length - 1);
+            let mut run = (last + 1).saturating_sub(length).max(start)..end.min(last + 1);
+            for (db, range) in &ranges {
+                let positions = range.start + run.start..range.end.min(range.start + run.end);
+                if !positions.is_empty() {
+                    self.add_to_sample(policy, *db, positions, &mut sample);
+                }
+                run = run.start.saturating_sub(range.len())..run.end.saturating_sub(range.len());
+            }
+        }
+        // A key of a slot that is arriving has never been used, so it would be every op's victim, and stay.
+        sample.retain(|(db, entry)| !self.space.hides(*db, entry.key));
+        sample
+    }
+
+    /// Adds the keys at these positions among all keys, or for a volatile policy among those that expire.
+    fn add_to_sample<'a>(
+        &'a self,
+        policy: Policy,
+        db: u8,
+        positions: Range<usize>,
+        sample: &mut Vec<(u8, Entry<'a>)>,
+    ) {
+        let database = self.space.database(db);
+        if policy.takes_all_keys() {
+            let entries = database.entries().iter_from(positions.start);
+            entries.prefetch_rows(positions.len());
+            return sample.extend(entries.take(positions.len()).map(|entry| (db, entry)));
+        }
+        let keys = database
+            .expiring_keys(positions.start)
+            .take(positions.len());
+        let keys: Together<_> = keys
+            .filter(|key| !is_lock(db, key))
+            .map(SortKey::of)
+            .collect();
+        database.prefetch(&keys, Purpose::Read);
+        sample.extend(
+            keys.iter()
+                .filter_map(|key| Some((db, database.stored(key.bytes)?))),
+        );
     }
 }

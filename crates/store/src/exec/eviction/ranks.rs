@@ -1,0 +1,150 @@
+//! A number for each key that was used, by the key's hash: the time of its last read, or its LFU counter.
+//!
+//! The memory limit doesn't count these, so they are packed, and their number follows that of the keys.
+
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::{Writer, little_endian, width_of};
+use crate::data::tree::{Raw, Row, SortKey, Tree, TreePath};
+
+/// The highest bytes of a hash that are stored. Among a billion keys, one in a thousand shares its rank with another.
+const HASH_BYTES: usize = 5;
+
+/// Ranks have at least so many bytes, so that more pages have rows of one length.
+const LEAST_WIDTH: usize = 4;
+
+/// The rank that is dropped is the lowest of so many neighbours.
+const COMPARED: usize = 8;
+
+#[derive(Clone, Debug)]
+struct RankRow;
+
+impl Row for RankRow {
+    /// The shortened hash and the rank.
+    type View<'a> = (u64, u64);
+    type Spill = ();
+    const MOST_ROWS: usize = 120;
+
+    #[inline]
+    fn read(raw: Raw<'_, ()>) -> (u64, u64) {
+        (Self::number(raw), little_endian(&raw.bytes[HASH_BYTES..]))
+    }
+
+    fn write((hash, rank): (u64, u64), out: &mut Writer) -> Option<()> {
+        out.little_endian(hash, HASH_BYTES);
+        out.little_endian(rank, width_of(rank).max(LEAST_WIDTH));
+        None
+    }
+
+    /// No snapshot has these.
+    fn bytes(_: Raw<'_, ()>) -> u64 {
+        0
+    }
+
+    #[inline(always)]
+    fn number(raw: Raw<'_, ()>) -> u64 {
+        little_endian(&raw.bytes[..HASH_BYTES])
+    }
+}
+
+/// The ranks. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ranks {
+    rows: Tree<RankRow>,
+    /// The position of the next neighbours to compare.
+    cursor: usize,
+}
+
+fn key_of(hash: u64) -> SortKey<'static> {
+    SortKey::new(hash >> (u64::BITS as usize - 8 * HASH_BYTES), &[])
+}
+
+impl Ranks {
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn get(&self, hash: u64) -> Option<u64> {
+        self.rows.lookup(key_of(hash)).map(|(_, rank)| rank)
+    }
+
+    /// Sets a rank in a store with so many keys.
+    pub(super) fn set(&mut self, hash: u64, rank: u64, keys: usize) {
+        let key = key_of(hash);
+        match self.rows.find(key) {
+            Ok(place) => self.rows.replace(&place, (key.number, rank)),
+            Err(place) => self.rows.insert(&place, (key.number, rank)),
+        }
+        self.trim(keys, 2);
+    }
+
+    pub(super) fn remove(&mut self, hash: u64) {
+        if let Ok(place) = self.rows.find(key_of(hash)) {
+            self.rows.remove(&place);
+        }
+    }
+
+    /// Drops up to `most` low ranks, while there are too many for so many keys. The ranks of removed keys don't rise, so
+    /// they become the lowest. Returns whether few enough are left.
+    pub(super) fn trim(&mut self, keys: usize, most: usize) -> bool {
+        let excess = self.len().saturating_sub(keys + keys / 4 + COMPARED);
+        for _ in 0..excess.min(most) {
+            let place = self.next_lowest();
+            self.rows.remove(&place);
+        }
+        excess <= most
+    }
+
+    fn next_lowest(&mut self) -> TreePath {
+        if self.cursor >= self.len() {
+            self.cursor = 0;
+        }
+        let start = self.cursor.min(self.len() - COMPARED);
+        self.cursor += COMPARED - 1;
+        let neighbours = (start..start + COMPARED).zip(self.rows.iter_from(start));
+        let lowest = neighbours.min_by_key(|(_, (_, rank))| *rank);
+        self.rows.place(lowest.expect("there are so many").0)
+    }
+}
+
+impl Relocate for Ranks {
+    fn relocate(&mut self, pass: &mut Pass) {
+        self.rows.relocate(pass);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+
+    fn hash(number: u64) -> u64 {
+        SplitMix64(number).next()
+    }
+
+    #[test]
+    fn ranks_of_every_width_are_kept_until_they_are_removed() {
+        let mut ranks = Ranks::default();
+        for round in 0..3 {
+            let rank = |number: u64| u64::MAX >> ((number + 23 * round) % 64);
+            (0..5000).for_each(|number| ranks.set(hash(number), rank(number), 5000));
+            (0..5000)
+                .step_by(3)
+                .for_each(|number| ranks.remove(hash(number)));
+            for number in 0..5000 {
+                let expected = (number % 3 != 0).then(|| rank(number));
+                assert_eq!(ranks.get(hash(number)), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn the_highest_ranks_stay_when_the_store_shrinks() {
+        let mut ranks = Ranks::default();
+        (0..10_000).for_each(|number| ranks.set(hash(number), number, 10_000));
+        assert!(!ranks.trim(1000, 100) && ranks.len() == 9900);
+        assert!(ranks.trim(1000, usize::MAX) && ranks.len() == 1250 + COMPARED);
+        let kept = (9500..10_000).filter_map(|number| ranks.get(hash(number)));
+        assert!(kept.count() > 490);
+    }
+}
