@@ -22,6 +22,9 @@ const CONNECTIONS: usize = 4;
 /// How long memory and expired keys get to go, and how long clients write beside a recovery.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The time between two readings of the memory during a recovery.
+const SAMPLED: Duration = Duration::from_millis(500);
+
 /// Ours, and then the peer if it is installed.
 fn both(
     options: &Options,
@@ -52,13 +55,26 @@ fn table(setting: String, columns: &[&'static str], rows: Vec<Vec<Cell>>) -> Tab
 
 /// A number in a file of each server's process, after this name.
 fn of_processes(servers: &Servers, file: &str, name: &str) -> Result<Vec<u64>> {
-    let read = |pid| {
-        let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;
-        let line = text.lines().find_map(|line| line.strip_prefix(name));
-        let number = line.and_then(|it| it.split_whitespace().next()?.parse().ok());
-        number.with_context(|| format!("/proc/{pid}/{file} has no {name}"))
-    };
+    let read = |pid| of_process(pid, file, name);
     servers.process_ids()?.into_iter().map(read).collect()
+}
+
+fn of_process(pid: u32, file: &str, name: &str) -> Result<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
+    let number = line.and_then(|it| it.split_whitespace().next()?.parse().ok());
+    number.with_context(|| format!("/proc/{pid}/{file} has no {name}"))
+}
+
+/// A process's resident MiB, and those that only its children have. The peer's snapshot is a child.
+fn mib_with_children(pid: u32) -> Result<u64> {
+    let all = std::fs::read_dir("/proc")?.flatten();
+    let all = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    // A process may end meanwhile.
+    let is_child = |other: &u32| of_process(*other, "status", "PPid:").ok() == Some(pid.into());
+    let private = |child| of_process(child, "smaps_rollup", "Private_Dirty:").ok();
+    let of_children: u64 = all.filter(is_child).filter_map(private).sum();
+    Ok((of_process(pid, "status", "VmRSS:")? + of_children) >> 10)
 }
 
 /// The most of any server, in MiB.
@@ -106,28 +122,37 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
     let confined = confine(&servers)?;
     // A key takes about this much more than its value in the peer.
     let count = ((mib as usize) << 20) / (bytes + 60);
+    let (pipeline, begun) = ((16_000 / bytes).max(1), Instant::now());
     set(
         &servers,
         (0..count * 3 / 2).chain(count..count * 3 / 2),
         bytes,
         &[],
     )?;
+    let rate = (2 * count) as f64 / begun.elapsed().as_secs_f64();
     let mut peak = most_mib(&servers, "VmHWM:")?;
     let load = servers.load_with(
         super::Work::Set,
-        (8, (16_000 / bytes).max(1)),
+        (8, pipeline),
         false,
         (count.min((128 << 20) / bytes), bytes),
     )?;
     // The peer's full sync may start over for as long as clients write.
     let (synced, wait) = mpsc::channel::<()>();
+    let (primary, lost) = (servers.process_ids()?[0], Instant::now());
     let writers = thread::spawn(move || {
-        let _ = wait.recv_timeout(PATIENCE);
-        load.end().map(drop)
+        let mut most = 0;
+        while lost.elapsed() < PATIENCE
+            && wait.recv_timeout(SAMPLED) == Err(mpsc::RecvTimeoutError::Timeout)
+        {
+            most = most.max(mib_with_children(primary)?);
+        }
+        anyhow::Ok((most, load.end()?.rate() * pipeline as f64))
     });
     servers.resync()?;
+    let recovery = lost.elapsed().as_secs_f64();
     drop(synced);
-    writers
+    let (with_children, rate_meanwhile) = writers
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     peak = peak.max(most_mib(&servers, "VmHWM:")?);
@@ -143,8 +168,11 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
         most_mib(&servers, "VmRSS:")?,
         flushed.elapsed().as_secs_f64(),
     );
-    let counts = [bytes as u64, kept, peak, left].map(|it| Cell::whole(it as f64));
-    Ok(counts.into_iter().chain([Cell::Number(after, 1)]).collect())
+    let counts =
+        [bytes as u64, kept, peak, peak.max(with_children), left].map(|it| Cell::whole(it as f64));
+    let times = [after, recovery].map(|seconds| Cell::Number(seconds, 1));
+    let rates = [rate_meanwhile, rate].map(|rate| Cell::whole(rate.round()));
+    Ok(counts.into_iter().chain(times).chain(rates).collect())
 }
 
 /// The peak of resident memory under a limit.
@@ -173,8 +201,12 @@ pub(crate) fn measure_limit(options: &Options) -> Result<Table> {
             "value, bytes",
             "keys kept",
             "peak MiB",
+            "with a fork",
             "MiB after FLUSHALL",
             "after, s",
+            "recovery, s",
+            "SET/s meanwhile",
+            "SET/s before",
         ],
         rows,
     ))
