@@ -27,7 +27,7 @@ const SPARSE: usize = 92;
 const WORTHWHILE: u64 = 48;
 
 /// Visiting an allocation takes as long as copying so many bytes.
-pub(crate) const VISIT: usize = 512;
+const VISIT: usize = 512;
 
 /// Data that a [`Pass`] can move.
 pub(crate) trait Relocate {

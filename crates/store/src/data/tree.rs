@@ -435,12 +435,22 @@ impl<T: Row> Tree<T> {
     pub(crate) fn retain(&mut self, mut keeps: impl FnMut(Raw<'_, T::Spill>) -> bool) {
         let mut position = 0;
         while position < self.count {
-            self.change(&self.place(position), |leaf, at| {
-                let growth = leaf.retain(at, &mut keeps);
-                position += leaf.len() - at;
-                growth
-            });
+            position = self.retain_in_leaf(position, &mut keeps);
         }
+    }
+
+    /// The same from a position to the end of its leaf. Returns the position of the next row.
+    pub(crate) fn retain_in_leaf(
+        &mut self,
+        mut position: usize,
+        keeps: impl FnMut(Raw<'_, T::Spill>) -> bool,
+    ) -> usize {
+        self.change(&self.place(position), |leaf, at| {
+            let growth = leaf.retain(at, keeps);
+            position += leaf.len() - at;
+            growth
+        });
+        position
     }
 
     /// A tree of rows that are in order.

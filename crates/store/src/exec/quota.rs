@@ -2,7 +2,6 @@
 
 use super::eviction::Policy;
 use crate::batch::{Header, Kind, Marks, commands::put_bytes};
-use crate::data::defrag::VISIT;
 use crate::data::keyspace::Keyspace;
 use crate::kv::{KvOp, KvResult, Operation};
 use crate::{Defragmentation, Kv};
@@ -171,7 +170,7 @@ impl Kv {
     ///
     /// What a [clone](Kv::has_clones) shares is neither counted nor moved.
     pub fn defragment(&mut self, pass: &mut Defragmentation, bytes: usize) -> bool {
-        self.uses.trim(self.len(), 1 + bytes / VISIT)
+        self.trim_uses(bytes)
             && pass.step(
                 &mut [&mut self.space, &mut self.uses, &mut self.history],
                 bytes,

@@ -2,9 +2,11 @@
 //!
 //! The memory limit doesn't count these, so they are packed, and their number follows that of the keys.
 
+use electrode_vr::SplitMix64;
+
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Writer, little_endian, width_of};
-use crate::data::tree::{Raw, Row, SortKey, Tree, TreePath};
+use crate::data::tree::{Raw, Row, SortKey, Tree};
 
 /// The highest bytes of a hash that are stored. Among a billion keys, one in a thousand shares its rank with another.
 const HASH_BYTES: usize = 5;
@@ -12,8 +14,11 @@ const HASH_BYTES: usize = 5;
 /// Ranks have at least so many bytes, so that more pages have rows of one length.
 const LEAST_WIDTH: usize = 4;
 
-/// The rank that is dropped is the lowest of so many neighbours.
-const COMPARED: usize = 8;
+/// Any store may have so many ranks.
+const SPARE: usize = 8;
+
+/// So many ranks show which ones are low.
+const SAMPLES: usize = 256;
 
 #[derive(Clone, Debug)]
 struct RankRow;
@@ -50,8 +55,19 @@ impl Row for RankRow {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ranks {
     rows: Tree<RankRow>,
-    /// The position of the next neighbours to compare.
-    cursor: usize,
+    sweep: Option<Sweep>,
+}
+
+/// A walk through all rows, which drops those whose [`order_of`] is at most the floor.
+#[derive(Clone, Copy, Debug)]
+struct Sweep {
+    position: usize,
+    floor: (u64, u64),
+}
+
+/// Chance decides among equal ranks.
+fn order_of((hash, rank): (u64, u64)) -> (u64, u64) {
+    (rank, SplitMix64(hash).next())
 }
 
 fn key_of(hash: u64) -> SortKey<'static> {
@@ -74,7 +90,7 @@ impl Ranks {
             Ok(place) => self.rows.replace(&place, (key.number, rank)),
             Err(place) => self.rows.insert(&place, (key.number, rank)),
         }
-        self.trim(keys, 2);
+        self.trim(keys, 1);
     }
 
     pub(super) fn remove(&mut self, hash: u64) {
@@ -83,26 +99,38 @@ impl Ranks {
         }
     }
 
-    /// Drops up to `most` low ranks, while there are too many for so many keys. The ranks of removed keys don't rise, so
-    /// they become the lowest. Returns whether few enough are left.
-    pub(super) fn trim(&mut self, keys: usize, most: usize) -> bool {
-        let excess = self.len().saturating_sub(keys + keys / 4 + COMPARED);
-        for _ in 0..excess.min(most) {
-            let place = self.next_lowest();
-            self.rows.remove(&place);
+    /// Drops the lowest ranks from so many leaves, if there are too many for so many keys. The ranks of removed keys
+    /// don't rise, so they become the lowest. Returns whether nothing is left to do.
+    pub(super) fn trim(&mut self, keys: usize, leaves: usize) -> bool {
+        for _ in 0..leaves {
+            let known = self
+                .sweep
+                .take()
+                .filter(|sweep| sweep.position < self.len());
+            let Some(Sweep { position, floor }) = known.or_else(|| self.plan_sweep(keys)) else {
+                return true;
+            };
+            let keeps = |raw: Raw<'_, ()>| order_of(RankRow::read(raw)) > floor;
+            let position = self.rows.retain_in_leaf(position, keeps);
+            self.sweep = Some(Sweep { position, floor });
         }
-        excess <= most
+        false
     }
 
-    fn next_lowest(&mut self) -> TreePath {
-        if self.cursor >= self.len() {
-            self.cursor = 0;
+    /// A sweep begins at a quarter more ranks than keys, and leaves about an eighth more.
+    fn plan_sweep(&self, keys: usize) -> Option<Sweep> {
+        let count = self.len();
+        if count <= keys + keys / 4 + SPARE {
+            return None;
         }
-        let start = self.cursor.min(self.len() - COMPARED);
-        self.cursor += COMPARED - 1;
-        let neighbours = (start..start + COMPARED).zip(self.rows.iter_from(start));
-        let lowest = neighbours.min_by_key(|(_, (_, rank))| *rank);
-        self.rows.place(lowest.expect("there are so many").0)
+        let positions = (0..count).step_by(count.div_ceil(SAMPLES));
+        let rows = positions.filter_map(|position| self.rows.get(position));
+        let mut sample: Vec<_> = rows.map(order_of).collect();
+        // The sample is too coarse to keep less than an eighth.
+        let kept = (keys + keys / 8).max(count / 8);
+        let dropped = (sample.len() * (count - kept) / count).max(1);
+        let floor = *sample.select_nth_unstable(dropped - 1).1;
+        Some(Sweep { position: 0, floor })
     }
 }
 
@@ -114,8 +142,6 @@ impl Relocate for Ranks {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::SplitMix64;
-
     use super::*;
 
     fn hash(number: u64) -> u64 {
@@ -142,9 +168,9 @@ mod tests {
     fn the_highest_ranks_stay_when_the_store_shrinks() {
         let mut ranks = Ranks::default();
         (0..10_000).for_each(|number| ranks.set(hash(number), number, 10_000));
-        assert!(!ranks.trim(1000, 100) && ranks.len() == 9900);
-        assert!(ranks.trim(1000, usize::MAX) && ranks.len() == 1250 + COMPARED);
+        assert!(!ranks.trim(1000, 1) && ranks.len() >= 10_000 - RankRow::MOST_ROWS);
+        assert!(ranks.trim(1000, 400) && ranks.len() <= 1250 + SPARE);
         let kept = (9500..10_000).filter_map(|number| ranks.get(hash(number)));
-        assert!(kept.count() > 490);
+        assert_eq!(kept.count(), 500);
     }
 }

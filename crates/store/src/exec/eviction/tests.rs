@@ -227,10 +227,14 @@ fn the_records_of_reads_do_not_outgrow_the_store() {
         let hashes: Vec<_> = (0..1000).map(|number| number << 50).collect();
         pair.apply(&Kv::uses_op(0, &hashes));
         assert!((100..140).contains(&pair.primary.uses.len()), "{policy}");
+        let unused = std::mem::take(&mut pair.backup).evicting(Policy::NoEviction);
+        pair.backup = pair.primary.clone();
         assert!(pair.run(0, "flushall"));
-        let mut pass = crate::Defragmentation::default();
-        while !pair.primary.defragment(&mut pass, 1) {}
-        assert!(pair.primary.uses.len() < 10, "{policy}: without any read");
+        for mut kv in [pair.primary, unused] {
+            let mut pass = crate::Defragmentation::default();
+            while !kv.defragment(&mut pass, 1) {}
+            assert!(kv.uses.len() < 10, "{policy} with {} keys", kv.len());
+        }
     }
 }
 

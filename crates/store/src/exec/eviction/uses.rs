@@ -41,11 +41,6 @@ impl Uses {
         (entry.version, false).max(read.map_or((0, false), |time| (time, true)))
     }
 
-    /// As [`Ranks::trim`].
-    pub(crate) fn trim(&mut self, keys: usize, most: usize) -> bool {
-        self.reads.trim(keys, most) && self.frequencies.ends.trim(keys, most)
-    }
-
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.reads.len() + self.frequencies.ends.len()
@@ -59,6 +54,15 @@ impl Relocate for Uses {
 }
 
 impl Kv {
+    /// As [`Ranks::trim`], for as long as it takes to copy about so many bytes. The records of another policy go too.
+    pub(crate) fn trim_uses(&mut self, bytes: usize) -> bool {
+        const LEAF: usize = 4 << 10;
+        let keys = |is_used: bool| if is_used { self.len() } else { 0 };
+        let (read, counted) = (keys(self.policy().is_lru()), keys(self.counts_uses()));
+        let leaves = 1 + bytes / LEAF;
+        self.uses.reads.trim(read, leaves) && self.uses.frequencies.ends.trim(counted, leaves)
+    }
+
     /// A client of this replica uses a key. Returns what [`Kv::uses_op`] has to tell the others.
     pub fn note_use(&mut self, db: u8, key: &[u8]) -> Option<u64> {
         let entry = self.space.database(db).entry(key, self.space.clocks())?;
