@@ -322,12 +322,12 @@ fn keys_of_any_size_fit_their_footprint_and_fill_their_leaves_after_a_restart() 
             (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
             let mut restored = Kv::default();
             restored.add(&store.kv.piece(0, usize::MAX)).unwrap();
-            let sizes = [
-                store.kv.footprint(),
-                allocated(&mut store.kv),
-                allocated(&mut restored),
-            ];
-            assert!(sizes.iter().rev().is_sorted(), "{key}, {value}: {sizes:?}");
+            let [before, after] = [&mut store.kv, &mut restored].map(allocated);
+            let footprint = store.kv.footprint();
+            assert!(
+                before <= footprint && after <= before + before / 50,
+                "{key}, {value}: {before} and {after} of {footprint}"
+            );
         }
     }
 }

@@ -256,7 +256,8 @@ fn a_tree_keeps_the_order_of_its_rows() {
 fn keys_in_order_leave_full_leaves_and_sparse_ones_are_joined() {
     assert_eq!(
         [filled(0..18_000), filled((0..18_000).rev())].map(|tree| check(&tree).1),
-        [1000; 2]
+        // 16 rows fill a size class.
+        [18_000 / 16, 1000]
     );
     let mut tree = filled((0..100).chain((100..18_000).rev()));
     assert!(check(&tree).1 <= 2000);

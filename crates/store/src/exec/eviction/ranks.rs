@@ -112,7 +112,7 @@ impl Ranks {
             };
             let keeps = |raw: Raw<'_, ()>| order_of(RankRow::read(raw)) > floor;
             let position = self.rows.retain_in_leaf(position, keeps);
-            self.sweep = Some(Sweep { position, floor });
+            self.sweep = (position < self.len()).then_some(Sweep { position, floor });
         }
         false
     }
@@ -161,6 +161,19 @@ mod tests {
                 let expected = (number % 3 != 0).then(|| rank(number));
                 assert_eq!(ranks.get(hash(number)), expected);
             }
+        }
+    }
+
+    #[test]
+    fn new_ranks_displace_the_oldest() {
+        for keys in [0, 1, 100, 5000] {
+            let mut ranks = Ranks::default();
+            for number in 0..30_000 {
+                ranks.set(hash(number), number, keys);
+                assert!(ranks.len() <= keys + keys / 3 + 2 * SPARE, "{keys}");
+            }
+            let mut latest = (0..30_000).rev().take(keys * 3 / 4);
+            assert!(latest.all(|number| ranks.get(hash(number)) == Some(number)));
         }
     }
 
