@@ -117,9 +117,12 @@ pub(crate) fn footprints(entry: &Entry<'_>) -> [u64; 3] {
             (first, groups, (0, packed::in_leaves(packed)))
         }
     };
+    // A spilled key and a spilled value are held by one more allocation.
+    let pair = u64::from(long_key > 0 && apart > 0) * packed::SPILL;
     let packed = packed::of_row(packed::KEY + key + expires * (packed::DEADLINE + key) + in_row)
         + long_key
-        + apart;
+        + apart
+        + pair;
     [
         first + value,
         first + value + groups,

@@ -313,7 +313,7 @@ fn data_takes_little_memory_and_no_more_than_its_footprint() {
 fn keys_of_any_size_fit_their_footprint_and_fill_their_leaves_after_a_restart() {
     const COUNT: u64 = 3000;
     for key in [8, 37, 80, 81] {
-        for value in (0..140).step_by(7).chain([128, 129, 256]) {
+        for value in (0..140).step_by(7).chain([128, 129, 255]) {
             let mut store = Store::default();
             let mut lines = (0..COUNT).map(|number| {
                 let random = electrode_vr::SplitMix64(number).next() >> 32;

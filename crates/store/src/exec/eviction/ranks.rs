@@ -90,7 +90,8 @@ impl Ranks {
             Ok(place) => self.rows.replace(&place, (key.number, rank)),
             Err(place) => self.rows.insert(&place, (key.number, rank)),
         }
-        self.trim(keys, 1);
+        // The new row may have moved a sweep back into its last leaf.
+        self.trim(keys, 2);
     }
 
     pub(super) fn remove(&mut self, hash: u64) {
