@@ -36,6 +36,10 @@ const ALL: &[&str] = &[
     "cli/system::bench::",
     // The gate runs the first 100 of these seeds.
     "sim/sim::seeds::a_thousand",
+    // Each builds our libraries again, in a project of its own.
+    "bpf-asm/bpf_asm::command::project::a_new_project",
+    "bpf-asm/bpf_asm::lines::the_same_program_in_two_folders",
+    "cli/system::library::stranger::",
     // It writes 20 GiB.
     "cli/system::redis::footprint::large_disks_",
     // It fills three replicas of 1 GiB several times.
@@ -59,11 +63,8 @@ const CHILDREN: &[&str] = &[
 ];
 
 const GATE: &[&str] = &[
-    // They run cargo.
+    // It runs cargo.
     "bpf-asm/bpf_asm::builder_compile_fail::",
-    "bpf-asm/bpf_asm::command::project::a_new_project",
-    "bpf-asm/bpf_asm::lines::the_same_program_in_two_folders",
-    "cli/system::library::stranger::",
     // They take long.
     "cli/system::chaos::",
     "cli/system::compat::",
