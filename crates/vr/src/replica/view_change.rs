@@ -482,7 +482,11 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn follow(&mut self, view: View) {
         self.enter_normal(view);
         self.acknowledge_log();
-        self.execute();
+        // After a recovery the disk still holds the fetched state, and these ops would copy all of it (rule 38).
+        match self.unexecuted_bytes() {
+            Some(_) => self.execute_what_is_ready(),
+            None => self.execute(),
+        }
         self.append_early();
     }
 

@@ -93,3 +93,16 @@ fn rule_38_a_paused_backup_with_a_memory_limit_bounds_its_log_and_fetches_the_re
         }
     }
 }
+
+#[test]
+fn rule_38_a_backup_with_a_memory_limit_also_pauses_in_the_log_with_which_it_joins_a_view() {
+    for (level, executed) in [(WITH_LIMIT, 1), (WITH_SETTINGS, 3)] {
+        let (mut backup, log) = (bench(level, 2), entries(&["a", SLOW.0, "b"]));
+        backup.hear(0, prepare(0, 1, 0, log.clone()).into());
+        backup.hear(1, start_view(1, 3, &log));
+        let joined = backup.shows();
+        assert_eq!((joined.view.0, joined.commit.0), (1, executed));
+        (0..SLOW.1).for_each(|_| drop(backup.flush()));
+        assert_eq!(backup.shows().commit.0, 3);
+    }
+}
