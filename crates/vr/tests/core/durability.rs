@@ -481,6 +481,7 @@ fn a_primary_keeps_the_log_for_a_backup_that_is_away_up_to_a_bound() {
 fn old_entries_are_dropped_unless_a_backup_lacks_them() {
     let mut config = config(3, 0);
     config.limits.checkpoint_bytes = 64_000;
+    config.timing.starved *= 100;
     let mut primary = Bench::normal(config);
     for op in 1..=200 {
         primary.request_nth(op, "a");
@@ -488,7 +489,7 @@ fn old_entries_are_dropped_unless_a_backup_lacks_them() {
         primary.hear(1, prepare_ok(0, op, op));
     }
     for (acked, entries) in [(50, 150), (200, 64)] {
-        for _ in 0..300 {
+        for _ in 0..1100 {
             primary.hear(1, prepare_ok(0, 200, 200));
             primary.hear(2, prepare_ok(0, acked, acked));
             primary.tick_after(10);

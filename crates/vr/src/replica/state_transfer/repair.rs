@@ -229,6 +229,8 @@ impl<S: StateMachine> Replica<S> {
         if let Err(error) = restored {
             return self.repair_failed(from, &error);
         }
+        // The ops below would copy what the state shares with it.
+        drop(checkpoint);
         (self.checkpoint, self.pinned, self.reader) = (None, None, None);
         self.comparison.forget_samples();
         self.outvoted_file.outdate();

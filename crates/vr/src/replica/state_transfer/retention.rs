@@ -19,6 +19,9 @@ const UNDURABLE: u64 = 64;
 const OLD_OF_STATE: u64 = 32;
 const OLD_OF_LIMIT: usize = 64;
 
+/// An entry is old after at most so many nanoseconds, however long the timeouts are. It may keep a page of the allocator.
+const OLD_AFTER: u64 = 5_000_000_000;
+
 /// The bounds of the log on disk, which follow the group's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
@@ -148,7 +151,7 @@ impl<S: StateMachine> Replica<S> {
         let followed = acked.filter(|op| *op > OpNumber(0) && *op >= self.log.base());
         let end = followed.fold(self.aging.old.min(self.durable()), Ord::min);
         self.trim_unneeded(end, kept);
-        self.aging.at = self.now.plus(self.config.timing.starved);
+        self.aging.at = self.now.plus(self.config.timing.starved.min(OLD_AFTER));
         self.aging.old = self.commit;
     }
 
