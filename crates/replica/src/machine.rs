@@ -44,6 +44,7 @@ trait DynMachine {
         op: &[u8],
     ) -> Option<Vec<Vec<u8>>>;
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool;
+    fn dyn_should_yield(&self) -> bool;
     fn dyn_is_urgent(&self, op: &[u8]) -> bool;
     fn dyn_needs_disk(&self, op: &[u8]) -> bool;
     fn dyn_adaptive_from_level(&self) -> u32;
@@ -129,6 +130,10 @@ impl<S: StateMachine> DynMachine for S {
 
     fn dyn_is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
         self.is_ready(context, op)
+    }
+
+    fn dyn_should_yield(&self) -> bool {
+        self.should_yield()
     }
 
     fn dyn_needs_disk(&self, op: &[u8]) -> bool {
@@ -253,6 +258,10 @@ impl StateMachine for AnyMachine<'_> {
 
     fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
         self.0.dyn_is_ready(context, op)
+    }
+
+    fn should_yield(&self) -> bool {
+        self.0.dyn_should_yield()
     }
 
     fn needs_disk(&self, op: &[u8]) -> bool {

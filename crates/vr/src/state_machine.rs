@@ -126,6 +126,11 @@ pub trait StateMachine {
         let _ = (context, op);
         true
     }
+    /// Whether ops have used up the time of this step of the event loop. The replica may then pause (rule 38).
+    #[doc(hidden)]
+    fn should_yield(&self) -> bool {
+        false
+    }
     /// Whether a backup waits for the state after this op. The primary then sends its commit number
     /// without waiting for the next heartbeat.
     #[doc(hidden)]

@@ -297,6 +297,10 @@ impl StateMachine for Ledger {
         !self.is_of_front(op) || self.store.change(|store| store.is_ready(context, op))
     }
 
+    fn should_yield(&self) -> bool {
+        self.store.look(|store| store.should_yield())
+    }
+
     fn needs_disk(&self, op: &[u8]) -> bool {
         match self.is_of_front(op) {
             true => self.store.look(|store| store.needs_disk(op)),

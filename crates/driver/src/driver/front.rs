@@ -17,6 +17,9 @@ use crate::{NOWHERE, Received, System};
 /// How often a front may ask and be answered before the replica looks at its other inputs.
 const ROUNDS: usize = 3;
 
+/// No further round begins after so many nanoseconds.
+const ROUNDS_WITHIN: u64 = super::MS;
+
 /// A client that runs on the replica's thread.
 pub trait Front {
     /// Takes the replies, does a bounded amount of work, and adds requests.
@@ -112,6 +115,7 @@ impl<S: StateMachine> Driver<S> {
         front: &mut dyn Front,
     ) -> Result<(), Y::Error> {
         self.front.exists = true;
+        let until = self.now.plus(ROUNDS_WITHIN);
         for _ in 0..ROUNDS {
             if front.awaits_backups() && self.gate.is_none() {
                 self.give_heard(system)?;
@@ -175,7 +179,7 @@ impl<S: StateMachine> Driver<S> {
             }
             self.front.requests = requests;
             self.turn(system, Ready::default())?;
-            if self.front.replies.is_empty() {
+            if self.front.replies.is_empty() || self.now > until {
                 break;
             }
         }

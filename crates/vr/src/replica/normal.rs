@@ -384,11 +384,12 @@ impl<S: StateMachine> Replica<S> {
         }
         self.learned_commit = self.learned_commit.max(decided);
         self.execute_what_is_ready();
+        // Ops behind a pause are decided too, so they are neither sent again nor a reason to resign.
         while self
             .primary
             .flights
             .front()
-            .is_some_and(|flight| flight.last <= self.commit)
+            .is_some_and(|flight| flight.last <= self.learned_commit)
         {
             if let Some(decided) = self.primary.flights.pop_front() {
                 self.primary.decided_at = self.now;

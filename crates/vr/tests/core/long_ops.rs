@@ -1,6 +1,6 @@
 //! The log with long ops: their digest (protocol.md, rule 13) and their memory (rule 14).
 
-use electrode_vr::{Effect, Message, Reply, Start};
+use electrode_vr::{Effect, FastPathEvent, Input, Message, Reply, Start};
 
 use crate::support::*;
 
@@ -104,5 +104,30 @@ fn rule_38_a_backup_with_a_memory_limit_also_pauses_in_the_log_with_which_it_joi
         assert_eq!((joined.view.0, joined.commit.0), (1, executed));
         (0..SLOW.1).for_each(|_| drop(backup.flush()));
         assert_eq!(backup.shows().commit.0, 3);
+    }
+}
+
+#[test]
+fn rule_38_a_backup_yields_only_while_few_committed_ops_wait() {
+    let mut backup = bench(0, 1);
+    for (op, entry) in (1..).zip(entries(&[TIRING; 40])) {
+        backup.hear(0, prepare(0, op, op - 1, vec![entry]).into());
+        backup.hear(0, commit(0, op));
+        assert_eq!(backup.shows().commit.0, op.saturating_sub(16).max(1));
+    }
+}
+
+#[test]
+fn rule_38_a_primary_does_not_pause_at_an_op_that_its_kernel_has_confirmed() {
+    let mut config = config(3, 0);
+    config.fast_path = true;
+    let mut primary = Bench::normal(config);
+    for (op, entry) in (1..).zip(entries(&[SLOW.0, TIRING, "a"])) {
+        primary.step(Input::FastPath(FastPathEvent::Ordered {
+            prepare: prepare(0, op, op - 1, vec![entry]),
+            sent: primary.now,
+            confirmed: true,
+        }));
+        assert_eq!(primary.shows().commit.0, op);
     }
 }

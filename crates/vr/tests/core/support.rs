@@ -39,6 +39,9 @@ pub(crate) const WITH_LIMIT: u32 = 9;
 /// An op that is ready when it has been polled so many times.
 pub(crate) const SLOW: (&str, u32) = ("slow", 1000);
 
+/// After this op the state machine yields for ever.
+pub(crate) const TIRING: &str = "tiring";
+
 /// Replies with the number of ops so far and the op.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
@@ -81,6 +84,10 @@ impl StateMachine for Tape {
     fn is_ready(&mut self, _: &Context, op: &[u8]) -> bool {
         self.polls += 1;
         op != SLOW.0.as_bytes() || self.polls >= SLOW.1
+    }
+
+    fn should_yield(&self) -> bool {
+        self.ops.last().is_some_and(|op| op == TIRING.as_bytes())
     }
 
     fn is_read(&self, op: &[u8]) -> bool {

@@ -15,6 +15,9 @@ use crate::status::Status;
 /// How often a busy state machine is polled, in nanoseconds.
 const POLL: u64 = 1_000_000;
 
+/// A backup yields only while so few committed ops wait. A slow one would otherwise fall behind without a bound.
+const YIELDED_OPS: u64 = 16;
+
 /// Whether the state machine gets this entry as a session's op.
 pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
     ![ClientId::NOBODY, ClientId::GROUP, ClientId::MIGRATED].contains(&entry.client)
@@ -82,8 +85,13 @@ impl<S: StateMachine> Replica<S> {
     /// Whether the state machine needs more time for this committed op.
     pub(in crate::replica) fn must_pause_at(&mut self, op: OpNumber) -> bool {
         let entry = self.log.entry(op).expect("the log has what isn't executed");
-        if self.status != Status::Normal || !is_request(entry) {
+        // The kernel has answered a confirmed op, so the next read under the lease has to see it.
+        if self.status != Status::Normal || !is_request(entry) || op <= self.primary.confirmed {
             return false;
+        }
+        let waiting = self.learned_commit.min(self.log.op()).0 - self.commit.0;
+        if (waiting <= YIELDED_OPS || self.is_primary()) && self.machine.should_yield() {
+            return true;
         }
         let context = { self.clock }.execute(op, entry);
         let context = context.at_level(self.level_of(op));
@@ -114,12 +122,6 @@ impl<S: StateMachine> Replica<S> {
         if !self.is_primary() {
             self.execute_what_is_ready();
             return self.take_what_was_refused();
-        }
-        // They are decided, so they are neither sent again nor a reason to resign.
-        for flight in &mut self.primary.flights {
-            if flight.last <= self.learned_commit {
-                (flight.begun, flight.sent) = (self.now, self.now);
-            }
         }
         self.advance_commit();
     }
