@@ -175,6 +175,16 @@ impl<'a> Iterator for Answers<'a> {
 /// exponent where that is shorter.
 #[must_use]
 pub fn format_double(number: f64) -> String {
+    // Most scores are whole or moderate, and need the search for the shortest digits once at most.
+    let whole = number as i64;
+    if (whole as f64).to_bits() == number.to_bits()
+        && whole.unsigned_abs() < 1 << f64::MANTISSA_DIGITS
+    {
+        return whole.to_string();
+    }
+    if (1e-3..1e4).contains(&number.abs()) {
+        return number.to_string();
+    }
     if number.is_infinite() {
         return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
     }

@@ -20,6 +20,8 @@ pub mod commands;
 mod data;
 mod exec;
 pub mod follow;
+#[doc(hidden)]
+pub mod lazy_free;
 pub mod null;
 pub mod rdb;
 pub mod settings;

@@ -28,15 +28,15 @@ const REMEMBERED: usize = 64;
 
 thread_local! {
     /// Sketches that were counted lately, each at a place that follows from its key.
-    static COUNTED: RefCell<[Option<(Sketch, i64)>; REMEMBERED]> = const { RefCell::new([const { None }; REMEMBERED]) };
+    static COUNTED: RefCell<[Option<(Sketch<'static>, i64)>; REMEMBERED]> = const { RefCell::new([const { None }; REMEMBERED]) };
 }
 
-fn read(space: &Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch>> {
+fn read<'a>(space: &'a Keyspace, call: &mut Call<'_>, key: &[u8]) -> Done<Option<Sketch<'a>>> {
     let Some(text) = space.text(key)? else {
         return Ok(None);
     };
     call.spend_bytes(text.len())?;
-    Sketch::parse(&text.range(0..text.len().min(sketch::TOO_LONG))).map(Some)
+    Sketch::parse(text.range(0..text.len().min(sketch::TOO_LONG))).map(Some)
 }
 
 fn pfadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
@@ -52,7 +52,8 @@ fn pfadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     }
     call.flag(changed)?;
     if changed {
-        replace(space, key, &sketch.into_changed());
+        let bytes = sketch.into_changed();
+        replace(space, key, &bytes);
     }
     Ok(())
 }
@@ -93,7 +94,9 @@ fn pfcount(space: &Keyspace, call: &mut Call<'_>) -> Done {
                 call.spend(PASS)?;
                 Ok(*count)
             }
-            place => Ok(place.insert((sketch, estimate(&union(space, call)?.0))).1),
+            place => Ok(place
+                .insert((sketch.into_owned(), estimate(&union(space, call)?.0)))
+                .1),
         }
     })?;
     call.integer(count)
@@ -105,7 +108,8 @@ fn pfmerge(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let mut sketch = read(space, call, key)?.unwrap_or_else(Sketch::empty);
     sketch.set_all(&registers, dense);
     call.ok()?;
+    let bytes = sketch.into_changed();
     space.events.begin_command("pfadd");
-    replace(space, key, &sketch.into_changed());
+    replace(space, key, &bytes);
     Ok(())
 }

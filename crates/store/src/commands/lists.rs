@@ -182,10 +182,11 @@ fn search(
         call.spend_tree(elements, 2)?;
     }
     let (mut forward, mut found) = (elements.iter(), Vec::new());
+    let mut backward = elements.iter_back(len);
     for nth in 0..len {
         let (at, element) = match from {
             End::Left => (nth, forward.next()),
-            End::Right => (len - 1 - nth, elements.get(len - 1 - nth)),
+            End::Right => (len - 1 - nth, backward.next()),
         };
         let element = element.expect("it is within the list");
         if !pays_ahead {
@@ -313,10 +314,12 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
         Some(count) => count,
     };
     let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let positions = (0..looked).map(|at| if rank > 0 { at } else { len - 1 - at });
-    let is_equal = |at: &usize| element(Some(list), *at).as_deref() == Some(call.words[2]);
-    let found: Vec<_> = positions
-        .filter(is_equal)
+    let (mut forward, mut backward) = (list.elements().iter(), list.elements().iter_back(len));
+    let found: Vec<_> = (0..looked)
+        .filter_map(|nth| match rank > 0 {
+            true => (*forward.next()? == *call.words[2]).then_some(nth),
+            false => (*backward.next()? == *call.words[2]).then(|| len - 1 - nth),
+        })
         .skip(skipped)
         .take(wanted)
         .collect();

@@ -266,7 +266,7 @@ fn answer(space: &Keyspace, call: &mut Call<'_>, fixed: Option<(By, bool)>) -> D
         call.answer(Answer::Double(rank.score.number()))
     };
     if query.reverse {
-        let mut ranks = ranks.rev().filter_map(|at| sorted.ranks().get(at));
+        let mut ranks = sorted.ranks().iter_back(ranks.end).take(ranks.len());
         ranks.try_for_each(answer)
     } else {
         members(sorted, &ranks).try_for_each(&mut answer)

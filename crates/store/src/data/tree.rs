@@ -14,6 +14,7 @@ mod leaf;
 mod node;
 mod page;
 mod prefix;
+mod route;
 mod search;
 
 use std::fmt::Debug;
@@ -33,12 +34,11 @@ pub(crate) use node::shortest_above;
 use node::{Change, Child, Edges, Inner, Node};
 pub(crate) use page::{Block, Front, Page, size_class};
 pub(crate) use prefix::SPILLED_NAME;
+use route::Route;
 pub(crate) use search::{Purpose, Seen, TOGETHER, Together};
 
 /// Most children of a node.
 const MOST: usize = 32;
-/// Most levels of inner nodes. Each takes many times the insertions of the one before.
-const LEVELS: usize = 20;
 
 /// The byte that a leaf stores for each row, so that a search reads few rows. With tags, a row's name alone identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub(crate) struct Tree<T: Row> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TreePath {
     /// The index in each inner node from the root down, and in the leaf.
-    children: [u8; LEVELS],
+    children: Route,
     row: u16,
     /// The tag of a key that wasn't found.
     pub(crate) tag: Option<u8>,
@@ -198,8 +198,8 @@ impl<T: Row> Tree<T> {
                 Node::Leaf(leaf) => return (place, leaf),
                 Node::Inner(inner) => {
                     let at = child_for(inner);
-                    (place.children[level], node) = (at as u8, &inner.children[at].node);
-                    level += 1;
+                    place.children.push(level, at);
+                    (node, level) = (&inner.children[at].node, level + 1);
                 }
             }
         }
@@ -212,14 +212,14 @@ impl<T: Row> Tree<T> {
         place: &TreePath,
         mut step: impl FnMut(&'a [Child<T>], usize),
     ) -> Run<'a, T> {
-        let (mut node, mut level) = (&self.root, 0);
+        let (mut node, mut route) = (&self.root, place.children);
         loop {
             match node {
                 Node::Leaf(leaf) => return leaf.run(),
                 Node::Inner(inner) => {
-                    let at = usize::from(place.children[level]);
+                    let at = route.pop();
                     step(&inner.children, at);
-                    (node, level) = (&inner.children[at].node, level + 1);
+                    node = &inner.children[at].node;
                 }
             }
         }
@@ -299,6 +299,12 @@ impl<T: Row> Tree<T> {
         (position < self.count).then(|| self.item(&self.place(position)))
     }
 
+    /// The leaf of the row at a position, and the row's index there.
+    pub(crate) fn run_at(&self, position: usize) -> (Run<'_, T>, usize) {
+        let place = self.place(position);
+        (self.follow(&place, |_, _| {}), place.row())
+    }
+
     /// The rows from a place on.
     pub(crate) fn range(&self, place: &TreePath) -> Range<'_, T> {
         let mut path = SmallVec::new();
@@ -361,7 +367,7 @@ impl<T: Row> Tree<T> {
         );
         let growth = self
             .root
-            .change((&place.children, place.row()), edges, change, &mut right);
+            .change((place.children, place.row()), edges, change, &mut right);
         self.count = self.count.wrapping_add_signed(growth.rows);
         self.bytes = self.bytes.wrapping_add_signed(growth.bytes);
         if let Some(right) = right {

@@ -28,8 +28,14 @@ use runner::Runner;
 
 pub use stage::{Mark, Stage};
 
-/// An empty batch removes so many times the usual number of expired keys: below level 3, and from then on.
-const SWEEPS: [usize; 2] = [32, 64];
+/// An empty batch removes so many times the usual number of expired keys.
+fn sweeps(level: u32) -> usize {
+    match level {
+        ..level::SETTINGS => 32,
+        level::SETTINGS..level::FINGERPRINTS => 64,
+        _ => 24,
+    }
+}
 
 impl Kv {
     /// Executes an op of the Redis port.
@@ -83,8 +89,7 @@ impl Kv {
 
     fn apply_units(&mut self, context: &Context, mut runner: Runner, body: &[u8]) -> Vec<u8> {
         if body.is_empty() {
-            let sweeps = SWEEPS[usize::from(context.level >= level::SETTINGS)];
-            (1..sweeps).for_each(|_| self.space.sweep());
+            (1..sweeps(context.level)).for_each(|_| self.space.sweep());
         }
         let mut results = Results::default();
         // Below their levels, a chain and a sender make a unit malformed.

@@ -7,6 +7,8 @@
 //!         00llllll: zeros | 01llllll llllllll: zeros | 1vvvvvll: a value
 //! ```
 
+use std::borrow::Cow;
+
 use super::estimate::{REGISTERS, Registers};
 use crate::commands::{Done, Failure};
 
@@ -26,9 +28,9 @@ pub(super) const TOO_LONG: usize = HEADER + 2 * REGISTERS + 1;
 
 const CORRUPT: Failure = Failure::error("INVALIDOBJ Corrupted HLL object detected");
 
-/// The string. Its header is valid.
+/// The string. Its header is valid. It is copied at its first change.
 #[derive(PartialEq, Eq)]
-pub(super) struct Sketch(Vec<u8>);
+pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
 
 /// Equal registers of a sparse string.
 #[derive(Clone, Copy)]
@@ -79,19 +81,19 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
-impl Sketch {
-    pub(super) fn empty() -> Sketch {
+impl<'a> Sketch<'a> {
+    pub(super) fn empty() -> Self {
         let mut bytes = b"HYLL\x01".to_vec();
         bytes.resize(HEADER, 0);
         put_runs(&mut bytes, 0, REGISTERS);
-        Sketch(bytes)
+        Sketch(bytes.into())
     }
 
-    pub(super) fn parse(bytes: &[u8]) -> Done<Sketch> {
+    pub(super) fn parse(bytes: Cow<'a, [u8]>) -> Done<Self> {
         match (bytes.strip_prefix(b"HYLL"), bytes.len()) {
-            (Some([0, ..]), DENSE_BYTES) => Ok(Sketch(bytes.to_vec())),
+            (Some([0, ..]), DENSE_BYTES) => Ok(Sketch(bytes)),
             (Some([1, ..]), TOO_LONG..) => Err(CORRUPT),
-            (Some([1, ..]), HEADER..) => Ok(Sketch(bytes.to_vec())),
+            (Some([1, ..]), HEADER..) => Ok(Sketch(bytes)),
             _ => Err(Failure::error(
                 "WRONGTYPE Key is not a valid HyperLogLog string value.",
             )),
@@ -110,8 +112,12 @@ impl Sketch {
 
     /// The string, with its cached count marked as stale.
     pub(super) fn into_changed(mut self) -> Vec<u8> {
-        self.0[HEADER - 1] |= 0x80;
-        self.0
+        self.0.to_mut()[HEADER - 1] |= 0x80;
+        self.0.into_owned()
+    }
+
+    pub(super) fn into_owned(self) -> Sketch<'static> {
+        Sketch(self.0.into_owned().into())
     }
 
     /// Raises each of these registers to its own.
@@ -138,20 +144,20 @@ impl Sketch {
 
     /// Replaces the registers. Unless `dense`, the string is sparse if it can be.
     pub(super) fn set_all(&mut self, registers: &Registers, dense: bool) {
-        self.0.truncate(HEADER);
-        self.0[ENCODING] = 1;
+        self.0.to_mut().truncate(HEADER);
+        self.0.to_mut()[ENCODING] = 1;
         if !dense && registers.iter().all(|it| *it <= MAX_SPARSE_VALUE) {
             for run in registers.chunk_by(u8::eq) {
-                put_runs(&mut self.0, run[0], run.len());
+                put_runs(self.0.to_mut(), run[0], run.len());
             }
             if self.0.len() <= MAX_SPARSE_BYTES {
                 return;
             }
         }
-        self.0.truncate(HEADER);
-        self.0[ENCODING] = 0;
+        self.0.to_mut().truncate(HEADER);
+        self.0.to_mut()[ENCODING] = 0;
         let packed = registers.as_chunks().0.iter().flat_map(|four| pack(*four));
-        self.0.extend(packed);
+        self.0.to_mut().extend(packed);
     }
 
     /// A sparse string is searched from its start.
@@ -173,12 +179,11 @@ impl Sketch {
             self.merge_into(&mut registers)?;
             self.set_all(&registers, true);
         }
-        let packed = &mut self.0[HEADER..].as_chunks_mut().0[index / 4];
-        let mut four = unpack(*packed);
+        let mut four = unpack(self.0[HEADER..].as_chunks().0[index / 4]);
         let raised = four[index % 4] < value;
         if raised {
             four[index % 4] = value;
-            *packed = pack(four);
+            self.0.to_mut()[HEADER..].as_chunks_mut().0[index / 4] = pack(four);
         }
         Ok(raised)
     }
@@ -206,7 +211,7 @@ impl Sketch {
         if split.len() > run.bytes && self.0.len() + split.len() - run.bytes > MAX_SPARSE_BYTES {
             return Ok(None);
         }
-        self.0.splice(at..at + run.bytes, split);
+        self.0.to_mut().splice(at..at + run.bytes, split);
         self.join_runs(previous);
         Ok(Some(true))
     }
@@ -222,8 +227,8 @@ impl Sketch {
             });
             match next {
                 Some(next) => {
-                    self.0.remove(at + 1);
-                    self.0[at] += next.count as u8;
+                    self.0.to_mut().remove(at + 1);
+                    self.0.to_mut()[at] += next.count as u8;
                 }
                 None => at += run.bytes,
             }

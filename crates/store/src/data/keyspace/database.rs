@@ -1,8 +1,5 @@
 //! One database: its keys in three orders, and their digest.
 
-use std::sync::LazyLock;
-use std::sync::mpsc::{Sender, channel};
-
 use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
 use super::key::Key;
 use super::names::{Index, Names};
@@ -15,6 +12,7 @@ use crate::data::tree::{
     Purpose, Range, Raw, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
 };
 use crate::data::value::{Value, ValueRef};
+use crate::lazy_free::free;
 
 /// A value with more elements than this is freed by another thread, and so is a database with
 /// more bytes: that takes seconds for each gigabyte, and this thread may be a replica's.
@@ -321,10 +319,7 @@ impl Database {
         self.summary
             .schedule(Element::Text(key), times, Times::default());
         if let Some(spill) = self.entries.remove(place) {
-            let value = spill.into_value();
-            if value.len() > REMOVED_VALUE.0 && value.view().bytes() > REMOVED_VALUE.1 {
-                free(value);
-            }
+            forget(spill.into_value());
         }
         self.names.remove(key, &self.entries);
     }
@@ -345,24 +340,16 @@ fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// Frees a value that was taken out.
+/// Frees a value that was removed or overwritten.
 pub(super) fn forget(value: Value) {
-    if value.len() > LARGE_VALUE {
+    if value.len() > REMOVED_VALUE.0 && value.view().bytes() > REMOVED_VALUE.1 {
         free(value);
     }
 }
 
-/// Frees it on another thread; if there can be none, here.
-fn free(large: impl Send + 'static) {
-    type Large = Box<dyn Send>;
-    static THREAD: LazyLock<Option<Sender<Large>>> = LazyLock::new(|| {
-        let (sender, receiver) = channel::<Large>();
-        let thread = std::thread::Builder::new().name("free".into());
-        let thread = thread.spawn(move || receiver.into_iter().for_each(drop));
-        thread.ok().map(|_| sender)
-    });
-    if let Some(thread) = &*THREAD {
-        // The thread never ends.
-        let _ = thread.send(Box::new(large));
+/// Frees an earlier version of a value, which usually shares most of its leaves with the present one.
+pub(super) fn forget_version(value: Value) {
+    if value.len() > LARGE_VALUE {
+        free(value);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use super::INTERNAL;
-use super::database::{Database, forget};
+use super::database::{Database, forget_version};
 use super::entry::{BulkAfter, Entry, OwnedEntry};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::tree::TreePath;
@@ -208,7 +208,7 @@ impl Databases {
             .into_iter()
             .for_each(|it| it.discard());
         let earlier = self.undo.keys.drain(..).filter_map(|(_, _, entry)| entry);
-        earlier.for_each(|entry| forget(entry.value));
+        earlier.for_each(|entry| forget_version(entry.value));
     }
 
     /// Undoes them.

@@ -5,6 +5,7 @@ use triomphe::Arc;
 use super::index::{Heads, SortKey};
 use super::leaf::{Growth, Leaf, fit, insert_at};
 use super::prefix::shared_length;
+use super::route::Route;
 use super::{MOST, Raw, Row};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::value::Bytes;
@@ -205,7 +206,7 @@ impl<T: Row> Node<T> {
     /// Changes a row of the subtree. `right` gets the node that is split off this one, if any.
     pub(super) fn change(
         &mut self,
-        (path, row): (&[u8], usize),
+        (mut path, row): (Route, usize),
         edges: Edges,
         change: Change<'_, T>,
         right: &mut Option<Child<T>>,
@@ -220,13 +221,13 @@ impl<T: Row> Node<T> {
                 return growth;
             }
         };
-        let at = usize::from(path[0]);
+        let at = path.pop();
         let edges = Edges {
             is_first: edges.is_first && at == 0,
             is_last: edges.is_last && at + 1 == inner.children.len(),
         };
         let child = &mut inner.children[at];
-        let growth = child.node.change((&path[1..], row), edges, change, right);
+        let growth = child.node.change((path, row), edges, change, right);
         if growth.rows != 0 || growth.bytes != 0 {
             child.count = child.count.wrapping_add_signed(growth.rows);
             child.bytes = child.bytes.wrapping_add_signed(growth.bytes);

@@ -50,7 +50,7 @@ impl<T: Row> Inner<T> {
 
 impl<T: Row> Tree<T> {
     /// The start of the leaf in which a key is, or would be.
-    #[inline]
+    #[inline(always)]
     fn leaf_for(&self, key: SortKey<'_>) -> (TreePath, Run<'_, T>) {
         let (place, leaf) = self.descend(|inner| {
             inner.heads.prefetch();
@@ -92,7 +92,7 @@ impl<T: Row> Tree<T> {
     pub(crate) fn find(&self, key: SortKey<'_>) -> Result<TreePath, TreePath> {
         let (hash, mut place, mut level) = (key.hash_for::<T>(), TreePath::default(), 0);
         let step = |at| {
-            place.children[level] = at as u8;
+            place.children.push(level, at);
             level += 1;
         };
         if let Some((at, _)) = self.by_hint(key, hash, step) {

@@ -529,6 +529,22 @@ impl<'a, T: Row> Rows<'a, T> {
         }
     }
 
+    /// Those before a position, the last one first.
+    pub(crate) fn iter_back(self, end: usize) -> impl Iterator<Item = T::View<'a>> {
+        let mut leaf = None;
+        (0..end).rev().filter_map(move |position| {
+            let Rows::Tree(tree) = self else {
+                return self.get(position);
+            };
+            leaf.take_if(|(_, first)| position < *first);
+            let (run, first) = leaf.get_or_insert_with(|| {
+                let (run, at) = tree.run_at(position);
+                (run, position - at)
+            });
+            run.get(position - *first)
+        })
+    }
+
     /// Those from one on that doesn't start after this byte of their snapshot, and how many bytes
     /// are between its start and that byte.
     pub(crate) fn iter_from_byte(self, offset: u64) -> (Iter<'a, T>, u64) {

@@ -187,22 +187,18 @@ impl List {
     /// Inserts or removes elements within a span, and hashes the shorter side of the list again.
     fn rework(&mut self, span: Range<usize>, change: impl FnOnce(&mut List)) {
         let len = self.len();
-        let is_front = span.end <= len - span.start;
-        let side = if is_front {
-            0..span.end
-        } else {
-            span.start..len
+        let outside = self.digest().wrapping_sub(self.terms(span.clone()));
+        let front = match span.start <= len - span.end {
+            true => self.terms(0..span.start),
+            false => outside.wrapping_sub(self.terms(span.end..len)),
         };
-        let rest = self.digest().wrapping_sub(self.terms(side.clone()));
         change(self);
         let new = self.len();
-        let shift = match is_front {
-            true => power(if new > len { BASE } else { INVERSE }, new.abs_diff(len)),
-            false => 1,
-        };
-        let terms = self.terms(side.start..side.end + new - len);
+        let shift = power(if new > len { BASE } else { INVERSE }, new.abs_diff(len));
+        let back = outside.wrapping_sub(front).wrapping_mul(shift);
+        let within = self.terms(span.start..span.end + new - len);
         self.0
-            .set_digest(rest.wrapping_mul(shift).wrapping_add(terms));
+            .set_digest(front.wrapping_add(within).wrapping_add(back));
     }
 
     /// What the elements at these positions add to the digest.

@@ -13,7 +13,30 @@ use crate::data::value::ValueRef;
 const MOST_KEYS: usize = 1024;
 
 /// So many commands of a unit are loaded at a time. A new key needs three leaves, so more wouldn't stay in the cache.
-pub(super) const COMMANDS: usize = TOGETHER;
+const COMMANDS: usize = TOGETHER;
+
+/// Fewer are loaded if they have so many words, each of which may be a key.
+const WORDS: usize = FEW_WORDS * COMMANDS;
+
+/// Counts the commands that are loaded together.
+#[derive(Default)]
+pub(super) struct Window {
+    commands: usize,
+    words: usize,
+}
+
+impl Window {
+    /// Takes a command of so many words. If that is the window's last, the next window begins.
+    #[inline]
+    pub(super) fn ends_with(&mut self, words: usize) -> bool {
+        (self.commands, self.words) = (self.commands + 1, self.words + words);
+        let ends = self.commands == COMMANDS || self.words >= WORDS;
+        if ends {
+            *self = Window::default();
+        }
+        ends
+    }
+}
 
 /// A command with more words may have many keys. Of the others only the first argument is loaded.
 const FEW_WORDS: usize = 5;
@@ -106,11 +129,8 @@ pub(super) fn prefetch<'a>(
             batch.load();
             batch.db = unit.db;
         }
-        let mut list = unit.commands;
-        for _ in 0..COMMANDS {
-            if all >= MOST_KEYS || !list.next_into(&mut words) {
-                break;
-            }
+        let (mut list, mut window) = (unit.commands, Window::default());
+        while all < MOST_KEYS && list.next_into(&mut words) {
             // The first key decides for those that are loaded with it.
             if batch.keys.is_empty() && purpose != Purpose::Read {
                 let removes = is_among(words[0], &REMOVING);
@@ -127,6 +147,9 @@ pub(super) fn prefetch<'a>(
                 if batch.keys.len() == TOGETHER {
                     batch.load();
                 }
+            }
+            if window.ends_with(words.len()) {
+                break;
             }
         }
         if all >= TOGETHER {

@@ -144,6 +144,7 @@ impl Runner {
         let (mut list, mut words) = (unit.commands, Words::new());
         let (mut commands, is_import) = (0, unit.is_import(self.level));
         let (ceiling, mut unread) = (self.ceiling.take(), list.bytes());
+        let mut window = prefetch::Window::default();
         while list.next_into(&mut words) {
             match space
                 .look()
@@ -187,7 +188,7 @@ impl Runner {
             if !unit.atomic && self.has_done_enough(self.answers.len()) {
                 break;
             }
-            if (commands as usize).is_multiple_of(prefetch::COMMANDS) {
+            if window.ends_with(words.len()) {
                 prefetch::prefetch_rest(&space, list);
             }
         }
