@@ -14,6 +14,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The replica's thread does its part in one of so many periods.
 const PERIODS: u64 = 3;
 
+/// mimalloc's option `purge_delay`, which the crate doesn't name, and its milliseconds. After them any thread that frees
+/// memory returns it, so they are more than a period.
+const PURGE_DELAY: (libmimalloc_sys::mi_option_t, std::ffi::c_long) = (15, 5000);
+
 static IS_DUE: AtomicBool = AtomicBool::new(false);
 
 /// mimalloc, without its calls for aligned blocks where every block is aligned enough. Those add the alignment to the size, so
@@ -61,6 +65,11 @@ fn collect(purges: bool) {
 
 /// Starts the thread that does it. Returning a gigabyte would stall the replica's own.
 pub(super) fn return_freed_memory() -> io::Result<()> {
+    // SAFETY: it stores one number, and mimalloc works with the old or the new one.
+    #[allow(unsafe_code, reason = "the crate has no safe wrapper")]
+    unsafe {
+        libmimalloc_sys::mi_option_set(PURGE_DELAY.0, PURGE_DELAY.1);
+    }
     let work = || {
         // mimalloc ignores the call in a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
