@@ -303,6 +303,13 @@ impl User {
         self.channels.iter().any(|pattern| allows(pattern, channel))
     }
 
+    /// Whether this user has every channel pattern of another, so that no subscription needs a check.
+    #[must_use]
+    pub fn has_channels_of(&self, other: &User) -> bool {
+        let has = |pattern: &str| self.channels.iter().any(|own| own == pattern);
+        has("*") || other.channels.iter().all(|pattern| has(pattern))
+    }
+
     /// Redis allows only the user's own patterns. A pattern that stays within an allowed prefix is
     /// allowed too: `news:*` allows `news:?`.
     #[must_use]

@@ -20,6 +20,7 @@ mod machine;
 pub mod scripts;
 pub mod settings;
 pub mod table;
+pub mod time_slice;
 
 pub use headroom::Resident;
 pub use job::{Job, Workers};

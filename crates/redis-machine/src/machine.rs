@@ -23,6 +23,7 @@ use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Resolved, Run};
 use crate::settings::{self, Given, shared};
+use crate::time_slice::TimeSlice;
 
 /// A fetched state goes to a file if the old one takes more than one part in so many of the memory limit.
 const SPOOLS_FROM: u64 = 16;
@@ -43,6 +44,7 @@ struct Shared {
     defragmentation: RefCell<Defragmentation>,
     allocated: RefCell<Allocated>,
     workers: Workers,
+    time_slice: TimeSlice,
     thread_clock: Cell<Option<ThreadClock>>,
     resident: Cell<Option<Resident>>,
     is_defragmenting: Cell<bool>,
@@ -87,6 +89,7 @@ impl Machine {
             defragmentation: RefCell::default(),
             allocated: RefCell::default(),
             workers,
+            time_slice: TimeSlice::default(),
             thread_clock: Cell::default(),
             resident: Cell::default(),
             is_defragmenting: Cell::default(),
@@ -113,6 +116,12 @@ impl Machine {
     /// Makes the limit of scripts count processor time by this clock, instead of wall time.
     pub fn set_thread_clock(&self, clock: ThreadClock) {
         self.0.thread_clock.set(Some(clock));
+    }
+
+    /// The time that ops have taken in this step of the event loop.
+    #[must_use]
+    pub fn time_slice(&self) -> &TimeSlice {
+        &self.0.time_slice
     }
 
     /// Makes ops wait while snapshots or fragmentation take the process beyond its memory limit. The process must have no other store.
@@ -296,7 +305,7 @@ impl Machine {
             headroom.end_wait();
         }
         let result = match applying.filter(|((known, _), _)| known == context) {
-            None => apply(&mut self.store_mut()),
+            None => self.time_slice().charge(|| apply(&mut self.store_mut())),
             Some((_, job)) => {
                 let (fork, result) = job.join();
                 self.store_mut().adopt(fork);
@@ -428,6 +437,10 @@ impl StateMachine for Machine {
             (key, self.workers().start(header.seed, work))
         });
         job.poll()
+    }
+
+    fn should_yield(&self) -> bool {
+        self.time_slice().is_used_up()
     }
 
     fn needs_disk(&self, op: &[u8]) -> bool {

@@ -27,6 +27,9 @@ pub(crate) struct Clients {
     last_text: Option<(usize, Weak<Lease>)>,
     /// The clients that have got an order or a first message since this was last taken.
     pub(crate) woken: Vec<u64>,
+    /// How many are blocked, and how many have subscriptions.
+    blocked: usize,
+    listening: usize,
 }
 
 /// The ends of a connection.
@@ -158,6 +161,8 @@ impl Clients {
             room,
             last_text: None,
             woken: Vec::new(),
+            blocked: 0,
+            listening: 0,
         }
     }
 
@@ -178,7 +183,29 @@ impl Clients {
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        self.all.remove(&id);
+        if let Some(client) = self.all.remove(&id) {
+            self.blocked -= usize::from(client.details.is_blocked);
+            self.listening -= usize::from(client.listens());
+        }
+    }
+
+    pub(crate) fn set_blocked(&mut self, id: u64, is_blocked: bool) {
+        let was_blocked = std::mem::replace(&mut self[id].details.is_blocked, is_blocked);
+        self.blocked = self.blocked + usize::from(is_blocked) - usize::from(was_blocked);
+    }
+
+    pub(crate) fn set_subscriptions(&mut self, id: u64, counts: [usize; 3]) {
+        self.listening -= usize::from(self[id].listens());
+        self[id].details.subscriptions = counts;
+        self.listening += usize::from(self[id].listens());
+    }
+
+    pub(crate) fn blocked(&self) -> usize {
+        self.blocked
+    }
+
+    pub(crate) fn listening(&self) -> usize {
+        self.listening
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&Client> {

@@ -39,6 +39,7 @@ use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 
 use crate::clients::{Identity, Order};
+use crate::group::MANY_CLIENTS;
 use crate::protocol::encode::Protocol;
 use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
 use crate::request::{self, Call, Outcome, Recency, Request};
@@ -451,6 +452,9 @@ impl Connection {
             Route::Here => {
                 let call = Call::new(words);
                 self.begin_here(service, command, call);
+                if is_client && service.hub.clients.len() > MANY_CLIENTS {
+                    return false;
+                }
             }
         }
         self.purpose.is_none()

@@ -78,8 +78,12 @@ pub(crate) use writes::{BULK_BYTES, GATHERED_BYTES};
 
 const MS: u64 = 1_000_000;
 
-/// How long a poll may work for clients before the protocol gets its turn, in nanoseconds.
-const BUDGET: u64 = 2 * MS;
+/// How long a poll may work on events, and then on connections, before the protocol gets its turn; in nanoseconds.
+const EVENT_BUDGET: u64 = 2 * MS;
+const BUDGET: u64 = 3 * MS / 2;
+
+/// With more clients than this, one event or command that concerns them all may use up a budget.
+pub(crate) const MANY_CLIENTS: usize = 128;
 
 /// Most bytes that are read at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -276,6 +280,7 @@ impl Front {
     /// As [`electrode_driver::Front::poll`].
     pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
         self.serve_scripts();
+        self.service.machine.time_slice().renew();
         if self.is_idle
             && self.own.is_unchanged(&self.service, replica)
             && self.disks.is_reported(&self.service, replica)
@@ -287,10 +292,11 @@ impl Front {
         let start = (replica.clock)();
         self.service.now = start;
         self.follow(replica, sockets);
-        self.take_input(replica, sockets, start.plus(BUDGET));
-        self.work(replica, sockets, start.plus(2 * BUDGET));
+        self.take_input(replica, sockets, start.plus(EVENT_BUDGET));
+        let until = (replica.clock)().plus(BUDGET);
+        self.work(replica, sockets, until);
         if self.index_by_lease(replica) | self.index_by_backup_lease(replica) {
-            self.work(replica, sockets, start.plus(2 * BUDGET));
+            self.work(replica, sockets, until);
         }
         self.share_room();
         self.end_waits(replica);
@@ -324,6 +330,9 @@ impl Front {
     /// As [`electrode_driver::Front::deadline`].
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
+        if self.service.machine.time_slice().has_yielded() {
+            return Some(self.now());
+        }
         if self.is_idle {
             return None;
         }
@@ -516,7 +525,7 @@ impl Front {
         if self.events.len() > EVENTS {
             self.events = [Event::Missed].into();
         }
-        let now = self.now();
+        let (now, is_crowded) = (self.now(), self.slots.len() > MANY_CLIENTS);
         for count in 1_u32.. {
             let is_long = matches!(self.events.front(), Some(Event::Notice { bytes, .. }) if bytes.len() > LONG_RECORD);
             match self.events.pop_front() {
@@ -533,7 +542,7 @@ impl Front {
                     }
                 }
             }
-            if (is_long || count % 16 == 0) && (replica.clock)() >= until {
+            if (is_long || is_crowded || count % 16 == 0) && (replica.clock)() >= until {
                 break;
             }
         }

@@ -27,7 +27,7 @@ pub(crate) use notices::{Item, Notice, Peers, Who};
 pub(crate) use tracking::{Tracker, Tracking};
 pub(crate) use waiters::{Needs, Waiters};
 
-/// So many subscriptions are listed or forgotten in one step of the event loop.
+/// So many subscriptions, or keys of blocked clients, are visited in one step of the event loop.
 pub(crate) const AT_ONCE: usize = 512;
 
 /// The event of a read that doesn't find its key.
@@ -272,6 +272,15 @@ impl Hub {
 
     /// Checks that nothing is kept for a client that has gone.
     pub(crate) fn assert_invariants(&self) {
+        let all = || self.clients.values();
+        assert_eq!(
+            all().filter(|it| it.details.is_blocked).count(),
+            self.clients.blocked()
+        );
+        assert_eq!(
+            all().filter(|it| it.listens()).count(),
+            self.clients.listening()
+        );
         let subscribers = self
             .channels
             .local_clients()

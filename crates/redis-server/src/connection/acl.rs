@@ -154,8 +154,9 @@ impl Connection {
     /// Whether these rules allow what the connection is in the middle of.
     fn may_go_on_as(&self, service: &Service, user: &User) -> bool {
         let is_monitor = service.monitors.contains(&self.client.id);
+        let keeps_channels = (self.user.as_ref()).is_some_and(|old| user.has_channels_of(old));
         (!is_monitor || allows(user, &[b"monitor"]))
-            && self.subscriptions.are_allowed(user)
+            && (keeps_channels || self.subscriptions.are_allowed(user))
             && self.chain.is_allowed(user)
             && (self.caching.is_off() || allows(user, &[b"client", b"tracking"]))
             && (self.blocked.as_ref()).is_none_or(|blocked| allows(user, &blocked.words()))

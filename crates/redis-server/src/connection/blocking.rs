@@ -184,7 +184,7 @@ impl Connection {
             blocked.go_on_from(answers);
         }
         blocked.tried = Some(service.now);
-        service.hub.clients[self.client.id].details.is_blocked = true;
+        service.hub.clients.set_blocked(self.client.id, true);
     }
 
     /// What a waiting command needs next; `None` if there is none, or it has just ended.
@@ -224,7 +224,7 @@ impl Connection {
         }
         service.hub.clients[self.client.id].wants_element = false;
         service.hub.clients[self.client.id].consumer_group = None;
-        service.hub.clients[self.client.id].details.is_blocked = false;
+        service.hub.clients.set_blocked(self.client.id, false);
         if cancel {
             let client = self.client.id;
             service.hub.peers.outbox.push_back(Item::Cancel { client });

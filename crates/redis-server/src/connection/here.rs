@@ -127,9 +127,18 @@ impl Connection {
         command: &'static Command,
         words: &[&[u8]],
     ) {
+        service.statistics.begin_own(command);
         self.run_as(service, command, |connection, service| {
             connection.answer_here(service, command, words)
         });
+        // The other words may be passwords.
+        let public = match handler_of(command) {
+            Here::Auth | Here::Hello => 1,
+            Here::Acl | Here::Config | Here::Sentinel => words.len().min(2),
+            _ => words.len(),
+        };
+        let client = service.hub.clients.get(self.client.id);
+        service.statistics.end_own(client, &words[..public]);
     }
 
     /// The same by this function.

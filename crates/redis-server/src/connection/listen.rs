@@ -237,8 +237,8 @@ impl Connection {
             shards,
             are_announced,
         } = &self.subscriptions;
-        service.hub.clients[self.client.id].details.subscriptions =
-            [channels, patterns, shards].map(BTreeMap::len);
+        let counts = [channels, patterns, shards].map(BTreeMap::len);
+        (service.hub.clients).set_subscriptions(self.client.id, counts);
         if !are_announced && !self.client.is_sentinel {
             service.hub.peers.outbox.push_back(item);
         }

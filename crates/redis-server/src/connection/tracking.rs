@@ -169,7 +169,10 @@ impl Connection {
         if has_prefix && mode != Mode::Broadcast {
             return Err("ERR PREFIX option requires BCAST mode to be enabled");
         }
-        if self.caching.mode.is_some_and(|known| known != mode) {
+        // As in Redis, OPTIN and OPTOUT may be added or left out.
+        let may_switch =
+            |modes: [Mode; 2]| modes.contains(&Mode::All) && !modes.contains(&Mode::Broadcast);
+        if (self.caching.mode).is_some_and(|known| known != mode && !may_switch([known, mode])) {
             return Err("ERR You can't switch the mode before disabling tracking for this client");
         }
         if tracker

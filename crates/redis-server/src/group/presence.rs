@@ -160,8 +160,11 @@ impl Front {
             "this replica has no quorum or lags, so it names no master, and closes {} Redis connections",
             clients.len()
         );
-        for id in clients {
-            self.service.hub.clients.order(id, Order::Close);
+        for id in &clients {
+            self.service.hub.clients.order(*id, Order::Close);
+        }
+        // The others send nothing more, and are closed within the budgets of the next polls.
+        for id in clients.into_iter().take(super::MANY_CLIENTS) {
             self.step(id, sockets);
         }
     }

@@ -31,8 +31,11 @@ const SLOW: u64 = 10 * MS;
 const MOST_OPS: usize = 52;
 const OF_MEMORY: usize = 4;
 
-/// Requests are put together up to so many commands. The store ends an op after about twice as many.
-const OP_COMMANDS: usize = 2048;
+/// Requests are put together up to so many commands, since nothing interrupts an op. The store ends an op after about four times as many.
+const OP_COMMANDS: usize = 1024;
+
+/// So many bytes of a request's control record cost as much as a command.
+const NOTICE_BYTES: usize = 16;
 
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a narrow link
 /// every other write would wait for a full window. It is more than an op takes in a window that fills its link.
@@ -172,7 +175,7 @@ impl Op {
         } else {
             unit.write(&mut self.bytes);
         }
-        self.commands += unit.commands.len();
+        self.commands += unit.commands.len() + unit.notice.len() / NOTICE_BYTES;
         self.units.push(sent);
     }
 }

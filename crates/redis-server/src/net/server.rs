@@ -25,6 +25,7 @@ use crate::group::Front;
 use crate::net::tls::Tls;
 use crate::service::{Metric, Settings};
 use electrode_redis_machine::Machine;
+use electrode_redis_machine::time_slice::TimeSlice;
 use sockets::Sockets;
 
 pub use addresses::Addresses;
@@ -92,6 +93,7 @@ impl Server {
                     .map_or(0, |it| it.others.len() + SPARE_GROUPS),
             );
         }
+        machine.time_slice().set_clock(TimeSlice::real_time);
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         let tls = tls.map(Arc::new);
         let mut sockets =

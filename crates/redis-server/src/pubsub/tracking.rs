@@ -50,7 +50,14 @@ impl Tracking {
         self.trackers.remove(&client);
         self.broadcast.remove(&client);
         if self.trackers.is_empty() {
-            (self.keys, self.bytes) = Default::default();
+            self.forget_keys();
+        }
+    }
+
+    fn forget_keys(&mut self) {
+        let keys = std::mem::take(&mut self.keys);
+        if std::mem::take(&mut self.bytes) > super::AT_ONCE * LINE_BYTES {
+            electrode_store::lazy_free::free(keys);
         }
     }
 
@@ -90,14 +97,16 @@ impl Tracking {
     fn invalidate_readers(&mut self, key: &[u8], clients: &mut Clients) {
         for reader in self.keys.remove(key).unwrap_or_default() {
             self.bytes -= key.len() + LINE_BYTES;
-            if let Some(tracker) = self.trackers.get(&reader) {
+            if let Some(tracker) = self.trackers.get(&reader)
+                && !self.broadcast.contains(&reader)
+            {
                 tracker.send(Some(key), clients);
             }
         }
     }
 
     pub(crate) fn invalidate_all(&mut self, clients: &mut Clients) {
-        (self.keys, self.bytes) = Default::default();
+        self.forget_keys();
         self.trackers
             .values()
             .for_each(|tracker| tracker.send(None, clients));

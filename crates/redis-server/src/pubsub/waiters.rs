@@ -3,6 +3,7 @@
 //! The store never holds an element for a client: one whose replica has failed would lose it. Instead
 //! the front of the first client in a key's queue sends that client's command again.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_store::Kv;
@@ -10,7 +11,7 @@ use electrode_store::batch::DATABASES;
 use electrode_vr::Time;
 use serde::{Deserialize, Serialize};
 
-use super::Who;
+use super::{AT_ONCE, Who};
 use crate::clients::{Clients, Order};
 
 /// How long another front may leave an element for its client, in nanoseconds. Then its clients lose
@@ -75,6 +76,14 @@ pub(crate) struct Waiters {
     next_place: u64,
     /// Keys to look at, and how many new entries a stream there may have. Any other news count as `usize::MAX`.
     changed: BTreeMap<Key, usize>,
+    /// Those that an earlier step had no time for.
+    unvisited: BTreeMap<Key, usize>,
+    /// The databases that were flushed or swapped, each with its first key that isn't among those yet.
+    flushed: BTreeMap<u8, Vec<u8>>,
+    /// The servers whose clients lose their places: those before this one.
+    forgotten: BTreeMap<u64, u64>,
+    /// How many clients wait in a consumer group of each key.
+    consumers: BTreeMap<Key, usize>,
     /// The local consumers that were woken for an entry, until the log has their next attempt.
     woken: BTreeSet<Who>,
     /// Keys whose element waits for a client of another replica: until when, and for whom.
@@ -97,10 +106,7 @@ impl Waiters {
 
     /// The number of those whose deletion ends a wait.
     pub(crate) fn keys_of_groups(&self) -> usize {
-        let queues = self.queues.iter().flat_map(BTreeMap::values);
-        queues
-            .filter(|queue| queue.values().any(|it| it.needs == Needs::GroupEntry))
-            .count()
+        self.consumers.len()
     }
 
     pub(super) fn has_remote(&self) -> bool {
@@ -135,7 +141,7 @@ impl Waiters {
         self.next_place += 1;
         for key in &keys {
             let queue = self.queues[usize::from(db)].entry(key.clone()).or_default();
-            queue.insert(
+            let earlier = queue.insert(
                 place,
                 Queued {
                     who,
@@ -143,6 +149,9 @@ impl Waiters {
                     is_local,
                 },
             );
+            if earlier.is_none() && needs == Needs::GroupEntry {
+                *self.consumers.entry((db, key.clone())).or_default() += 1;
+            }
         }
         self.local += usize::from(is_local);
         self.all.insert(
@@ -167,7 +176,15 @@ impl Waiters {
             let Some(queue) = queues.get_mut(&key) else {
                 continue;
             };
-            queue.remove(&waiter.place);
+            let queued = queue.remove(&waiter.place);
+            if queued.is_some_and(|it| it.needs == Needs::GroupEntry)
+                && let Entry::Occupied(mut count) = self.consumers.entry((waiter.db, key.clone()))
+            {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
             if queue.is_empty() {
                 queues.remove(&key);
             }
@@ -178,8 +195,27 @@ impl Waiters {
     }
 
     pub(super) fn forget_front(&mut self, front: u64) {
-        let gone = self.all.keys().filter(|who| who.front == front);
-        (gone.copied().collect::<Vec<_>>().into_iter()).for_each(|who| self.remove(who));
+        self.forgotten.insert(front, self.next_place);
+    }
+
+    /// Removes the next clients of a forgotten server.
+    fn remove_forgotten(&mut self) {
+        let Some((&front, &end)) = self.forgotten.first_key_value() else {
+            return;
+        };
+        let [first, last] = [0, u64::MAX].map(|client| Who { front, client });
+        let (mut gone, mut keys) = (Vec::new(), 0);
+        for (who, waiter) in self.all.range(first..=last).filter(|it| it.1.place < end) {
+            gone.push(*who);
+            keys += waiter.keys.len();
+            if keys >= AT_ONCE {
+                break;
+            }
+        }
+        if keys < AT_ONCE {
+            self.forgotten.remove(&front);
+        }
+        gone.into_iter().for_each(|who| self.remove(who));
     }
 
     /// The clients of this replica that have a place, and no longer wait.
@@ -192,6 +228,9 @@ impl Waiters {
     pub(super) fn retry_all(&mut self, clients: &mut Clients) {
         let local = self.all.iter().filter(|(_, waiter)| waiter.is_local);
         local.for_each(|(who, _)| clients.order(who.client, Order::Retry));
+        if self.keys().max(self.all.len()) > AT_ONCE {
+            electrode_store::lazy_free::free(std::mem::take(self));
+        }
         *self = Waiters::default();
     }
 
@@ -221,22 +260,42 @@ impl Waiters {
 
     pub(super) fn flushed(&mut self, flushed: Option<u8>) {
         for (db, queues) in (0..).zip(&self.queues) {
-            if flushed.is_none_or(|flushed| flushed == db) {
-                self.changed
-                    .extend(queues.keys().map(|key| ((db, key.clone()), usize::MAX)));
+            if flushed.is_none_or(|flushed| flushed == db) && !queues.is_empty() {
+                self.flushed.insert(db, Vec::new());
             }
         }
     }
 
+    /// Counts the next keys of a flushed database as changed.
+    fn mark_flushed(&mut self) {
+        let Some((db, first)) = self.flushed.pop_first() else {
+            return;
+        };
+        let mut keys =
+            (self.queues[usize::from(db)].range(first..)).map(|(key, _)| (db, key.clone()));
+        self.changed
+            .extend(keys.by_ref().take(AT_ONCE).map(|key| (key, usize::MAX)));
+        self.flushed.extend(keys.next());
+    }
+
     /// Wakes the clients of this replica whose turn it is.
     pub(super) fn wake(&mut self, store: &Kv, clients: &mut Clients, now: Time) {
-        if self.changed.is_empty() && self.turns.is_empty() {
+        if !self.has_work() && self.turns.is_empty() {
             return;
         }
         let late = self.turns.values().filter(|(until, _)| *until <= now);
         let late: BTreeSet<u64> = late.map(|(_, who)| who.front).collect();
-        late.into_iter().for_each(|front| self.forget_front(front));
-        for (key, news) in std::mem::take(&mut self.changed) {
+        late.into_iter()
+            .for_each(|front| _ = self.forgotten.entry(front).or_insert(self.next_place));
+        if self.unvisited.is_empty() {
+            self.remove_forgotten();
+            self.mark_flushed();
+            self.unvisited = std::mem::take(&mut self.changed);
+        }
+        for _ in 0..AT_ONCE {
+            let Some((key, news)) = self.unvisited.pop_first() else {
+                break;
+            };
             let turn = self.turns.remove(&key);
             if let Some(who) = self.wake_queue(&key, news, store, clients) {
                 let known = turn.filter(|(_, known)| *known == who);
@@ -258,6 +317,8 @@ impl Waiters {
         let (type_name, mut elements) = store
             .describe(*db, key)
             .map_or((None, 0), |it| (Some(it.0), it.1));
+        // Each client that is served gives the next ones their turn.
+        elements = elements.min(AT_ONCE);
         let is_collection = matches!(type_name, Some("list" | "zset"));
         if !is_collection && news == 0 {
             return None;
@@ -294,7 +355,17 @@ impl Waiters {
         None
     }
 
+    fn has_work(&self) -> bool {
+        !(self.changed.is_empty()
+            && self.unvisited.is_empty()
+            && self.flushed.is_empty()
+            && self.forgotten.is_empty())
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
+        if self.has_work() {
+            return Some(Time(0));
+        }
         self.turns.values().map(|(until, _)| *until).min()
     }
 }

@@ -118,15 +118,14 @@ impl Service {
 
     fn clients(&self) -> Fields {
         let hub = &self.hub;
-        let clients = || hub.clients.values();
         fields! {
             "connected_clients": hub.clients.len(),
             "maxclients": self.settings.connections,
-            "blocked_clients": clients().filter(|it| it.details.is_blocked).count(),
+            "blocked_clients": hub.clients.blocked(),
             "total_blocking_keys": hub.waiters.keys(),
             "total_blocking_keys_on_nokey": hub.waiters.keys_of_groups(),
             "tracking_clients": hub.tracking.trackers.len(),
-            "pubsub_clients": clients().filter(|it| it.listens()).count(),
+            "pubsub_clients": hub.clients.listening(),
         }
     }
 
@@ -139,6 +138,7 @@ impl Service {
             "used_memory_footprint": self.machine.store().footprint(),
             "used_memory_allocated": self.machine.allocated_bytes(),
             "active_defrag_moved_bytes": self.machine.defragmented_bytes(),
+            "lazyfree_pending_objects": electrode_store::lazy_free::pending(),
             "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
             "maxmemory": self.quota(),

@@ -124,7 +124,6 @@ impl Service {
 
     fn port_metrics(&self) -> [Metric; 12] {
         let (statistics, hub) = (&self.statistics, &self.hub);
-        let blocked = hub.clients.values().filter(|it| it.details.is_blocked);
         let commands = statistics.calls().iter().map(|it| it.count).sum();
         [
             (
@@ -145,7 +144,7 @@ impl Service {
             (
                 "redis_blocked_clients",
                 "Connections that wait in a blocking command.",
-                blocked.count() as u64,
+                hub.clients.blocked() as u64,
             ),
             (
                 "redis_connections_total",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use electrode_redis_machine::table;
 use electrode_store::command::Command;
-use electrode_store::stopwatch::Lap;
+use electrode_store::stopwatch::{Lap, Stopwatch};
 use electrode_vr::Time;
 use foldhash::fast::FixedState;
 
@@ -41,6 +41,8 @@ pub(crate) struct Statistics {
     /// Microseconds from which a command is slow; negative: none is.
     pub(crate) slow_after: i64,
     pub(crate) slow_kept: usize,
+    /// For the commands that a connection answers itself.
+    stopwatch: Stopwatch,
 }
 
 /// The commands of the last second or so: for each of the last periods its number, and its commands.
@@ -119,6 +121,7 @@ impl Default for Statistics {
             next_slow: 0,
             slow_after: 10_000,
             slow_kept: 128,
+            stopwatch: Stopwatch::default(),
         }
     }
 }
@@ -189,6 +192,24 @@ impl Statistics {
         calls.time += time;
         let bucket = time.div_ceil(1000 * count).next_power_of_two().ilog2() as usize;
         calls.histogram[bucket.min(calls.histogram.len() - 1)] += count;
+    }
+
+    /// A command begins that a connection answers itself.
+    pub(crate) fn begin_own(&mut self, command: &Command) {
+        self.stopwatch.switch_on(self.slow_from());
+        self.stopwatch.begin(command.name.as_bytes());
+    }
+
+    /// That command has ended. The slow log may show these words.
+    pub(crate) fn end_own(&mut self, client: Option<&Client>, words: &[&[u8]]) {
+        self.stopwatch.end(words, true);
+        let lap = self.stopwatch.take().last();
+        if let Some(lap) = lap {
+            self.count_lap(&lap);
+            if !lap.slow.is_empty() {
+                self.log_slow(client, lap);
+            }
+        }
     }
 
     /// Logs a slow command. Without a client it came from another replica, or its client has gone.

@@ -56,3 +56,17 @@ fn every_command_is_timed_wherever_it_runs() {
         "{histogram}"
     );
 }
+
+#[test]
+fn the_slow_log_has_a_connections_own_commands_without_passwords() {
+    let mut lab = Lab::new("");
+    let stream = lab.connect();
+    lab.say(
+        &stream,
+        b"config set slowlog-log-slower-than 0\r\nclient list type normal\r\n",
+    );
+    lab.say(&stream, b"auth secret\r\nhello 2 auth u secret\r\n");
+    let slow = lab.front.service().statistics.slow.iter().rev();
+    let slow: Vec<_> = slow.map(|line| line.words.join(&b' ')).collect();
+    assert_eq!(slow, [&b"client list type normal"[..], b"auth", b"hello"]);
+}

@@ -13,6 +13,8 @@ pub(crate) mod operated;
 pub(crate) mod pipelines;
 mod replies;
 pub(crate) mod revoked;
+#[cfg(not(electrode_mutations))]
+mod steps;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -104,6 +106,12 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
     Ok(redis.history.take().counts())
 }
 
+/// A clock by which every op uses up a time slice.
+fn slow_ops() -> std::time::Duration {
+    thread_local!(static READINGS: Cell<u64> = const { Cell::new(0) });
+    std::time::Duration::from_millis(READINGS.replace(READINGS.get() + 1))
+}
+
 impl Shared {
     /// The store and the front of a process, with this quota until the state has one.
     fn start(
@@ -114,6 +122,9 @@ impl Shared {
     ) -> (Store, Box<dyn Port>) {
         let machine = Machine::new(Kv::with_quota(quota), Workers::Simulated(3));
         let machine = machine.with_flags(flags_of(started));
+        if started.entropy.is_multiple_of(2) {
+            machine.time_slice().set_clock(slow_ops);
+        }
         let settings = Settings {
             timeout: std::time::Duration::from_millis(700),
             ..settings
@@ -274,6 +285,10 @@ macro_rules! delegate_to_machine {
 
         fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
             self.machine.is_ready(context, op)
+        }
+
+        fn should_yield(&self) -> bool {
+            self.machine.should_yield()
         }
 
         fn needs_disk(&self, op: &[u8]) -> bool {

@@ -1,6 +1,7 @@
 //! Decides when the store is defragmented, and for how long at a time.
 
 use electrode_redis_machine::Machine;
+use electrode_store::Policy;
 use electrode_vr::Time;
 
 /// The time between two checks of the memory, in nanoseconds.
@@ -87,6 +88,8 @@ pub(super) struct Defragmenter {
     /// At the start of the last pass. So one that has freed much is followed by another.
     known: Sizes,
     lull: Lull,
+    /// A pass drops the records of an earlier eviction policy.
+    policy: Option<Policy>,
 }
 
 impl Defragmenter {
@@ -117,6 +120,9 @@ impl Defragmenter {
             footprint: store.footprint(),
         };
         self.next_check = now.plus(PERIOD);
+        if self.policy.replace(store.policy()) != Some(store.policy()) {
+            self.known = Sizes::default();
+        }
         // The footprint may reach four fifths of the limit.
         self.is_urgent = store
             .most_footprint()

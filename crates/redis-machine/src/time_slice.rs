@@ -1,0 +1,51 @@
+//! The time for which ops may be executed before the replica serves its clients and peers again.
+
+use std::cell::Cell;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+
+const LENGTH: Duration = Duration::from_millis(1);
+
+/// The time that ops have taken in this step of the event loop. Without a clock it is never used up.
+#[derive(Debug, Default)]
+pub struct TimeSlice {
+    clock: Cell<Option<fn() -> Duration>>,
+    used: Cell<Duration>,
+    was_used_up: Cell<bool>,
+}
+
+impl TimeSlice {
+    /// The clock outside the simulator.
+    #[must_use]
+    pub fn real_time() -> Duration {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed()
+    }
+
+    /// Times ops by this clock. The caller then has to [renew](TimeSlice::renew) the slice in each step.
+    pub fn set_clock(&self, clock: fn() -> Duration) {
+        self.clock.set(Some(clock));
+    }
+
+    /// Begins the next slice.
+    pub fn renew(&self) {
+        self.was_used_up.set(self.used.take() >= LENGTH);
+    }
+
+    /// Whether ops may be waiting for their turn, so that the replica must not sleep.
+    #[must_use]
+    pub fn has_yielded(&self) -> bool {
+        self.was_used_up.get() || self.is_used_up()
+    }
+
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.used.get() >= LENGTH
+    }
+
+    pub(crate) fn charge<T>(&self, work: impl FnOnce() -> T) -> T {
+        let now = || self.clock.get().map_or(Duration::ZERO, |clock| clock());
+        let (start, result) = (now(), work());
+        self.used.update(|used| used + now().saturating_sub(start));
+        result
+    }
+}
