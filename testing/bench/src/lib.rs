@@ -100,7 +100,7 @@ const FIGURES: &[(&str, Measure)] = &[
 /// spec: Redis's public benchmark suites beside Valkey; it needs --suites, and memtier_benchmark in PATH;
 /// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
-#[derive(FromArgs, Debug)]
+#[derive(Clone, FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
@@ -137,9 +137,9 @@ pub(crate) struct Options {
     /// spec: a sample of one suite in so many (default 1)
     #[argh(option, default = "NonZeroUsize::MIN")]
     every: NonZeroUsize,
-    /// spec: the most keys of a suite (default 250000)
-    #[argh(option, default = "250_000")]
-    keys: u64,
+    /// spec: the most keys of a suite (default 250000); zones: of a row
+    #[argh(option)]
+    keys: Option<std::num::NonZeroU64>,
     /// paper: a file with a line `replica ADDRESS COMMAND` for each host and a line `client COMMAND`, where COMMAND
     /// starts a shell there, such as `ssh root@a sh` (default: network namespaces on this machine)
     #[argh(option)]
@@ -156,7 +156,7 @@ pub(crate) struct Options {
     /// the replicas' binary (default: `electrode` beside this one; with --hosts, the one on each host's PATH)
     #[argh(option)]
     binary: Option<PathBuf>,
-    /// clients: the binary to compare with; `cargo xtask bench` builds it from --baseline COMMIT (default 8659da8)
+    /// zones: a binary of Electrode to compare with, in place of Valkey; clients: the binary to compare with; `cargo xtask bench` builds it from --baseline COMMIT (default 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,
 }

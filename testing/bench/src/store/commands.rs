@@ -16,6 +16,9 @@ const CALLS: &str = include_str!("commands.txt");
 /// The elements of a collection. A string has a hundred bytes for each.
 const SIZES: [usize; 2] = [100, 10_000];
 
+/// So the connections to both sides stay within 1,024 open files.
+const ELEMENTS_PER_WAITER: usize = 25;
+
 /// A pipeline has as many calls as take so many nanoseconds, within these bounds.
 const PIPELINE_NS: f64 = 2e6;
 const MOST_CALLS: usize = 256;
@@ -37,6 +40,8 @@ struct Side {
     connection: Connection,
     primary: u32,
     size: usize,
+    /// The other clients, from the first call on that needs them.
+    crowd: Vec<Connection>,
 }
 
 impl Side {
@@ -46,6 +51,7 @@ impl Side {
             connection,
             primary,
             size,
+            crowd: Vec::new(),
         };
         let mut lines = vec![format!(
             "flushall ; set s $V ; setbit s2 {} 1 ; xgroup create q g 0 mkstream",
@@ -71,6 +77,34 @@ impl Side {
             .arg(&["load", "replace", LIBRARY])
             .exec(&mut side.connection)?;
         Ok(side)
+    }
+
+    /// Adds a channel and a consumer for each element, and blocked clients.
+    fn gather_crowd(&mut self, servers: &Servers) -> Result<()> {
+        let mut subscriber = Side {
+            connection: servers.redis_connection()?,
+            crowd: Vec::new(),
+            ..*self
+        };
+        for first in (0..self.size).step_by(SIZES[0]) {
+            for (side, start) in [
+                (&mut subscriber, "subscribe"),
+                (&mut *self, "xgroup createconsumer q g"),
+            ] {
+                let lines: Vec<_> = (first..first + SIZES[0])
+                    .map(|at| format!("{start} c{at}"))
+                    .collect();
+                let commands = side.commands(&lines.join(" ; "), "")?;
+                side.run(&commands, 1)?;
+            }
+        }
+        self.crowd.push(subscriber.connection);
+        for at in 0..self.size / ELEMENTS_PER_WAITER {
+            let mut waiter = servers.redis_connection()?;
+            waiter.send_packed_command(format!("blpop empty empty{at} 0\r\n").as_bytes())?;
+            self.crowd.push(waiter);
+        }
+        self.settle()
     }
 
     /// The bytes of a line's commands, and their number. `copy` is the key for `$K`.
@@ -240,6 +274,12 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             .map(|servers| Side::new(servers, size))
             .collect::<Result<Vec<_>>>()?;
         for (line, row) in &mut rows {
+            for (side, servers) in sides.iter_mut().zip(&servers) {
+                if line.starts_with('+') && side.crowd.is_empty() {
+                    side.gather_crowd(servers)?;
+                }
+            }
+            let line = line.trim_start_matches('+');
             row.extend(cells(&measure_line(&mut sides, line, rounds)?));
         }
     }

@@ -118,13 +118,17 @@ struct Row {
     ratios: [Option<f64>; 3],
 }
 
+fn most_keys(options: &Options) -> u64 {
+    options.keys.map_or(250_000, Into::into)
+}
+
 fn measure_suite(options: &Options, name: &str, suite: &Suite) -> Result<Row> {
     let ours = Servers::ours_on(Link::Veth, options, Setup::OursAsShipped)?;
     let peer = Servers::peer_on(Link::Veth, Setup::Peer)?.with_context(peer_version)?;
-    let mut peer = Side::load(peer, suite, options.keys).context("the peer")?;
-    let mut ours = Side::load(ours, suite, options.keys).context("Electrode")?;
+    let mut peer = Side::load(peer, suite, most_keys(options)).context("the peer")?;
+    let mut ours = Side::load(ours, suite, most_keys(options)).context("Electrode")?;
     let time = options.seconds(2);
-    let arguments = suite.run(options.keys, time)?;
+    let arguments = suite.run(most_keys(options), time)?;
     for _ in 0..options.rounds(3) {
         peer.measure(&arguments, time).context("the peer")?;
         ours.measure(&arguments, time).context("Electrode")?;
@@ -195,7 +199,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     version.with_context(|| format!("this needs {MEMTIER} in PATH"))?;
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
     for (name, file) in files {
-        match Suite::read(&file).and_then(|suite| measure_suite(options, &name, &suite)) {
+        match Suite::read(&file, most_keys(options))
+            .and_then(|suite| measure_suite(options, &name, &suite))
+        {
             Ok(row) => {
                 let cells: Vec<_> = row.cells().iter().map(Cell::to_string).collect();
                 eprintln!("{}", cells.join(" | "));
@@ -212,7 +218,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         setting: format!(
             "At most {} keys, and one thread of {MEMTIER}; over veth, in memory mode with read leases; medians of {} rounds of {} s, in \
              turn. The peer is {}, with two replicas and without WAIT.",
-            options.keys,
+            most_keys(options),
             options.rounds(3),
             options.seconds(2).as_secs(),
             peer_version()

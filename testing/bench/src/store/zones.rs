@@ -153,11 +153,20 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     let is_wanted = |number: &usize| options.row.is_empty() || options.row.contains(number);
     let (peer_version, mut table) = (
-        format!("The peer is {}.", servers::peer_version()),
+        match &options.other {
+            Some(binary) => format!(
+                "The peer is Electrode's {}, which needs no WAIT.",
+                binary.display()
+            ),
+            None => format!("The peer is {}.", servers::peer_version()),
+        },
         Vec::new(),
     );
     for (_, row) in (1..).zip(all).filter(|(number, _)| is_wanted(number)) {
         let (setup, work, (connections, pipeline, bytes), link, keys) = row;
+        let keys = options
+            .keys
+            .map_or(keys, |most| keys.min(most.get() as usize));
         let (peer_link, link_name) = link_of_peer(row);
         let encrypts = setup == Setup::OursEncrypted;
         let peer_setup = if encrypts {
@@ -165,14 +174,30 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         } else {
             Setup::Peer
         };
-        let peer = Servers::peer_on(peer_link, peer_setup)?.context(peer_version.clone())?;
+        let (peer, peer_work) = match options.other.clone() {
+            None => (
+                Servers::peer_on(peer_link, peer_setup)?.context(peer_version.clone())?,
+                work.and_wait(),
+            ),
+            binary => (
+                Servers::ours_on(
+                    link,
+                    &Options {
+                        binary,
+                        ..options.clone()
+                    },
+                    setup,
+                )?,
+                work,
+            ),
+        };
         let (filled, value) = (keys.max(KEYS), work.first_value(VALUE_BYTES));
         let ours = Servers::ours_on(link, options, setup)?;
         let mut sides = vec![
             (ours.filled_with(filled, &value)?, work),
-            (peer.filled_with(filled, &value)?, work.and_wait()),
+            (peer.filled_with(filled, &value)?, peer_work),
         ];
-        if encrypts {
+        if encrypts && options.other.is_none() {
             let cleartext = Servers::ours_on(link, options, Setup::Ours)?;
             sides.push((cleartext.filled_with(filled, &value)?, work));
         }
@@ -184,6 +209,9 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         let name = match setup {
             Setup::OursPlain => format!("{}, plain", work.name()),
             Setup::OursWithLeases => format!("{} with read leases", work.name()),
+            Setup::OursEncrypted if options.other.is_some() => {
+                format!("{}, encrypted", work.name())
+            }
             Setup::OursEncrypted => format!(
                 "{}, encrypted ({:.2} of cleartext)",
                 work.name(),

@@ -99,7 +99,7 @@ impl Arguments {
 
 impl Suite {
     /// Fails, with the reason, for a suite that can't be compared here.
-    pub(super) fn read(file: &Path) -> Result<Suite> {
+    pub(super) fn read(file: &Path, most_keys: u64) -> Result<Suite> {
         let suite: Suite = serde_yaml_ng::from_slice(&std::fs::read(file)?)?;
         let is_plain = |topology: &String| topology == "oss-standalone";
         ensure!(
@@ -113,8 +113,16 @@ impl Suite {
         let memory = suite.dbconfig.resources["requests"]["memory"].as_str();
         let gib = memory.and_then(|size| size.strip_suffix('g')?.parse::<u64>().ok());
         if let Some((gib, available)) = gib.zip(available_memory()) {
+            let tools = suite
+                .dbconfig
+                .preload_tool
+                .iter()
+                .chain(&suite.clientconfig);
+            let keys = tools
+                .filter_map(|tool| Arguments::of(tool, u64::MAX).ok()?.number("--key-maximum"));
+            let shrinks_by = keys.max().and_then(|keys| keys.checked_div(most_keys));
             ensure!(
-                COPIES * gib <= available >> 30,
+                COPIES * gib / shrinks_by.unwrap_or(1).max(1) <= available >> 30,
                 "it asks for {gib} GiB for each server"
             );
         }
@@ -191,7 +199,7 @@ clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --te
     fn read(text: &str) -> Result<Suite> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        Suite::read(file.path())
+        Suite::read(file.path(), 100)
     }
 
     #[test]
