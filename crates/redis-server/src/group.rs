@@ -186,6 +186,8 @@ pub struct Front {
     ops: Ops,
     /// Requests for the log, by [`Lane`].
     lanes: [VecDeque<u64>; Lane::COUNT],
+    /// Whether the last poll had no time for some of them.
+    has_unsent: bool,
     chains: Chains,
     crowd: Crowd,
     /// Requests that wait for this replica to be normal, for the group's level or users, or for eviction.
@@ -252,6 +254,7 @@ impl Front {
             timers: BTreeSet::new(),
             ops: Ops::new(Link::new(entropy[1], entropy[2]), random),
             lanes: Default::default(),
+            has_unsent: false,
             chains: Chains::default(),
             crowd: Crowd::default(),
             held: Vec::new(),
@@ -293,7 +296,9 @@ impl Front {
         self.service.now = start;
         self.follow(replica, sockets);
         self.take_input(replica, sockets, start.plus(EVENT_BUDGET));
-        let until = (replica.clock)().plus(BUDGET);
+        let now = (replica.clock)();
+        let has_overrun = now > start.plus(2 * BUDGET);
+        let until = now.plus(if has_overrun { BUDGET / 3 } else { BUDGET });
         self.work(replica, sockets, until);
         if self.index_by_lease(replica) | self.index_by_backup_lease(replica) {
             self.work(replica, sockets, until);
@@ -301,7 +306,7 @@ impl Front {
         self.share_room();
         self.end_waits(replica);
         self.poll_parts(replica, sockets);
-        self.send_writes();
+        self.send_writes(replica.clock);
         let has_port = self.service.settings.has_port;
         if has_port {
             let mut store = self.service.machine.store_mut();
@@ -338,6 +343,7 @@ impl Front {
         }
         let now = self.now();
         if !self.ready.is_empty()
+            || self.has_unsent
             || !self.events.is_empty()
             || self.service.loaded.is_some()
             || !self.service.hub.clients.woken.is_empty()

@@ -66,8 +66,6 @@ impl Connection {
         self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
         let mut calls = vec![call];
         self.gather_subscriptions(service, command, &mut calls);
-        let changes = self.request.notice.clone();
-        service.hub.pending.insert(self.client.id, changes);
         self.request.kind = request::Kind::Barrier;
         self.ask(service, Purpose::Barrier(command, calls));
     }

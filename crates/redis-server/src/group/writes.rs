@@ -11,7 +11,7 @@ use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use super::{Front, MS};
+use super::{Front, MANY_CLIENTS, MS};
 use crate::connection::LONG_COMMAND;
 use crate::pubsub::{AT_ONCE, Item, Notice};
 use crate::request::{self, Contents, Outcome, Request};
@@ -36,6 +36,9 @@ const OP_COMMANDS: usize = 1024;
 
 /// So many bytes of a request's control record cost as much as a command.
 const NOTICE_BYTES: usize = 16;
+
+/// While many requests wait, a poll makes no further op of their lane after so many nanoseconds.
+const SENDING: u64 = MS / 4;
 
 /// Such ops get shorter while one has been under way for so long, in nanoseconds. On a narrow link
 /// every other write would wait for a full window. It is more than an op takes in a window that fills its link.
@@ -280,8 +283,10 @@ impl Front {
         since.is_some_and(|since| since.plus(self.timeout()) <= self.now())
     }
 
-    /// Sends ops while there are requests, and room for them.
-    pub(super) fn send_writes(&mut self) {
+    /// Sends ops while there are requests, and room and time for them.
+    pub(super) fn send_writes(&mut self, clock: &mut dyn FnMut() -> Time) {
+        let until = self.now().plus(SENDING);
+        self.has_unsent = false;
         let hub = &mut self.service.hub;
         hub.listing.is_understood = self.standing.level >= level::FINGERPRINTS;
         let has_record = |(_, flight): &&(u64, Flight)| flight.units.first() == Some(&Sent::Notice);
@@ -305,6 +310,10 @@ impl Front {
                 match self.standing.has_batches() {
                     true => self.send_batch(lane),
                     false => self.send_pipeline(),
+                }
+                if self.lanes[lane as usize].len() > MANY_CLIENTS && clock() >= until {
+                    self.has_unsent = true;
+                    break;
                 }
             }
         }
@@ -344,9 +353,10 @@ impl Front {
             .sum()
     }
 
-    /// The next request of a lane that is still wanted.
+    /// The next request of a lane that is still wanted. It looks only at the first ones, since all may have timed out together.
     fn next_of(&mut self, lane: Lane) -> Option<u64> {
-        while let Some(id) = self.lanes[lane as usize].pop_front() {
+        for _ in 0..MANY_CLIENTS {
+            let id = self.lanes[lane as usize].pop_front()?;
             let Some(slot) = self.slots.get(&id) else {
                 continue;
             };
@@ -416,6 +426,9 @@ impl Front {
             if !op.takes(request) {
                 self.lanes[lane as usize].push_front(id);
                 break;
+            }
+            if request.is_barrier() && !request.notice.is_empty() {
+                self.service.hub.pending.insert(id, request.notice.clone());
             }
             let chain = (lane == Lane::Plain)
                 .then(|| self.begin_chain(id))

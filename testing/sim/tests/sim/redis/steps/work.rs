@@ -3,12 +3,32 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::io::Write as _;
 
 /// A call stands for so many nanoseconds.
 const CALL: u64 = 100;
 
 thread_local! {
     static CALLS: Cell<u64> = const { Cell::new(0) };
+    static ALARM: Cell<u64> = const { Cell::new(0) };
+}
+
+fn count() {
+    CALLS.set(CALLS.get() + 1);
+    if CALLS.get() == ALARM.get() {
+        let trace = std::backtrace::Backtrace::force_capture().to_string();
+        // An allocator must not panic.
+        let _ = writeln!(std::io::stderr(), "the bound is reached at:\n{trace}");
+        CALLS.set(ALARM.get());
+    }
+}
+
+/// Runs a step, and prints where it is when it has worked for so many nanoseconds.
+pub(super) fn within<T>(bound: u64, step: impl FnOnce() -> T) -> T {
+    ALARM.set(CALLS.get() + bound / CALL);
+    let result = step();
+    ALARM.set(0);
+    result
 }
 
 struct Counting;
@@ -21,25 +41,27 @@ static ALLOCATOR: Counting = Counting;
 unsafe impl GlobalAlloc for Counting {
     // SAFETY: the caller's promises are those that the system's allocator needs.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        CALLS.set(CALLS.get() + 1);
+        count();
         unsafe { System.alloc(layout) }
     }
 
     // SAFETY: as above.
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        CALLS.set(CALLS.get() + 1);
+        count();
         unsafe { System.alloc_zeroed(layout) }
     }
 
     // SAFETY: as above.
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        CALLS.set(CALLS.get() + 1);
+        count();
         unsafe { System.dealloc(block, layout) }
     }
 
     // SAFETY: as above.
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        CALLS.set(CALLS.get() + 2);
+        // It allocates and frees.
+        count();
+        count();
         unsafe { System.realloc(block, layout, size) }
     }
 }
