@@ -29,6 +29,10 @@ const TO_REPLICAS: usize = 12 << 20;
 /// Bytes kept of messages that were sent to clients.
 const TO_CLIENTS: usize = 32 << 20;
 
+/// A message is forgotten when it has been unused for a whole period of so many nanoseconds. Otherwise a trickle of them, such
+/// as status replies, would stay for hours, and each would keep a page of the allocator.
+const EXPIRY: u64 = 10_000 * crate::MS;
+
 /// Indices of the two channels: between replicas, and between replicas and clients.
 const REPLICAS: usize = 0;
 const CLIENTS: usize = 1;
@@ -122,6 +126,7 @@ pub struct Parts {
     from_replicas: HashMap<SocketAddr, Pool>,
     from_clients: Pool,
     queue: Queue,
+    next_expiry: Time,
     /// Buffer for the datagram that is being encoded.
     datagram: Vec<u8>,
     counts: Counts,
@@ -146,6 +151,7 @@ impl Parts {
             from_replicas: HashMap::new(),
             from_clients: Pool::new(FROM_CLIENTS),
             queue: Queue::default(),
+            next_expiry: Time(0),
             datagram: Vec::new(),
             counts: Counts::default(),
         }
@@ -396,6 +402,7 @@ impl Parts {
 
     /// Gives `send` the datagrams that are due: questions for missing parts, and waiting parts.
     pub fn poll(&mut self, now: Time, mut send: impl FnMut(SocketAddr, &[u8])) {
+        self.expire(now);
         let Parts {
             sender,
             key,
@@ -446,6 +453,16 @@ impl Parts {
             send(waiting.to, datagram);
             Some(bytes.len()).filter(|sent| *sent > 0)
         });
+    }
+
+    fn expire(&mut self, now: Time) {
+        // Parts that wait need their messages.
+        if now >= self.next_expiry && self.queue.deadline().is_none() {
+            self.next_expiry = now.plus(EXPIRY);
+            self.sent.iter_mut().for_each(Sent::expire);
+            self.from_replicas.values_mut().for_each(Pool::expire);
+            self.from_clients.expire();
+        }
     }
 
     /// When [`Parts::poll`] is due.

@@ -53,6 +53,8 @@ struct Coming {
     assembly: Assembly,
     /// The valid timer, if there is one; others in the queue are stale.
     timer: Option<Time>,
+    /// Whether a part has come since the last [`Pool::expire`].
+    is_used: bool,
 }
 
 impl Pool {
@@ -94,12 +96,20 @@ impl Pool {
             self.coming.push_back(name);
             let (assembly, timer) = (Assembly::new(part), None);
             self.weight += assembly.weight();
-            self.messages.insert(name, Coming { assembly, timer });
+            self.messages.insert(
+                name,
+                Coming {
+                    assembly,
+                    timer,
+                    is_used: true,
+                },
+            );
         }
         let coming = self
             .messages
             .get_mut(&name)
             .expect("it is there, or was just made");
+        coming.is_used = true;
         if coming.assembly.is_whole() {
             counts.duplicates += u64::from(!again);
             return Ok(again.then_some(name));
@@ -171,6 +181,18 @@ impl Pool {
             if queue.len() > most {
                 queue.retain(|name| messages.contains_key(name));
             }
+        }
+    }
+
+    /// Forgets the complete messages of which no part has come since the last call.
+    pub(crate) fn expire(&mut self) {
+        self.messages.retain(|_, coming| {
+            let stays = std::mem::take(&mut coming.is_used) || !coming.assembly.is_whole();
+            self.weight -= if stays { 0 } else { coming.assembly.weight() };
+            stays
+        });
+        for queue in [&mut self.coming, &mut self.whole] {
+            queue.retain(|name| self.messages.contains_key(name));
         }
     }
 

@@ -45,6 +45,8 @@ struct Message {
     /// Length of its first part.
     first: usize,
     targets: Vec<Target>,
+    /// Whether it was sent or asked for since the last [`Sent::expire`].
+    is_used: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -131,6 +133,7 @@ impl Sent {
         if let Some(id) = self.find(name, bytes)
             && let Some(message) = self.messages.get_mut(&id)
         {
+            message.is_used = true;
             if message.targets.iter().any(|target| target.to == to) {
                 return Sending::Again { id };
             }
@@ -149,12 +152,24 @@ impl Sent {
             bytes: bytes.to_vec(),
             first,
             targets: vec![target],
+            is_used: true,
         };
         self.messages.insert(fresh, message);
         while self.bytes > self.most && self.order.len() > 1 {
             self.forget_oldest();
         }
         Sending::Whole { id: fresh }
+    }
+
+    /// Forgets the messages that weren't used since the last call.
+    pub(crate) fn expire(&mut self) {
+        for _ in 0..self.order.len() {
+            let oldest = self.messages.get_mut(&self.order[0]);
+            match oldest.is_some_and(|it| std::mem::take(&mut it.is_used)) {
+                true => self.order.rotate_left(1),
+                false => self.forget_oldest(),
+            }
+        }
     }
 
     fn forget_oldest(&mut self) {
@@ -205,6 +220,7 @@ impl Sent {
             target.answered.pop_front();
         }
         target.answered.push_back(missing.number);
+        message.is_used = true;
         let length = message.bytes.len();
         let mut ranges = Vec::with_capacity(missing.ranges.len());
         for range in &missing.ranges {

@@ -454,3 +454,22 @@ proptest! {
         body::join(&data);
     }
 }
+
+#[test]
+fn a_message_is_kept_while_it_is_repeated_and_forgotten_afterwards() {
+    let (mut pair, message) = (Pair::new(), prepare(20_000, 8));
+    let kept = |pair: &Pair| {
+        [&pair.sender, &pair.receiver].map(|it| it.bounds().iter().map(|it| it.1).sum::<usize>())
+    };
+    for _ in 0..4 {
+        pair.say(&message);
+        pair.run(9000, |_, _| false);
+        assert!(kept(&pair).iter().all(|bytes| *bytes >= message.len()));
+    }
+    assert!(pair.sent_bytes < 2 * message.len());
+    pair.run(12_000, |_, _| false);
+    assert_eq!(kept(&pair), [0, 0]);
+    pair.say(&message);
+    pair.run(30, |_, _| false);
+    assert_eq!(pair.whole, vec![message; 5]);
+}
