@@ -154,6 +154,11 @@ impl LogClock {
         self.losses = None;
     }
 
+    /// Whether the state comes from a backup, and no entry has told the state machine yet.
+    pub(in crate::replica) fn is_restored(&self) -> bool {
+        self.settings.is_some_and(|it| it.restored)
+    }
+
     /// The floor for a clock entry that follows op `last`.
     pub(in crate::replica) fn next_floor(&self, last: OpNumber, wall: UnixTime) -> u64 {
         let Some(settings) = self.settings.filter(|it| it.restored) else {

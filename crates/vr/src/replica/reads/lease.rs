@@ -99,6 +99,7 @@ impl<S: StateMachine> Replica<S> {
     fn lease_holds_at(&self, now: Time) -> bool {
         // Ops that earlier views may have decided have to be executed here first.
         self.commit >= self.primary.inherited
+            && !self.clock.is_restored()
             && (self.support() == 0 || now < self.primary.lease_until)
     }
 
@@ -114,7 +115,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// f backups acknowledged, in this view, an op that was first sent at this time.
     pub(in crate::replica) fn extend_lease(&mut self, first_sent: Option<Time>) {
-        let Some(first_sent) = first_sent else {
+        // A restored state may claim what is no longer true, such as its slots. So its first read goes through the log.
+        let Some(first_sent) = first_sent.filter(|_| !self.clock.is_restored()) else {
             return;
         };
         let lease = self.config.timing.lease;
