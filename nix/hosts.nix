@@ -4,12 +4,34 @@
   self,
 }:
 let
+  # Nix's database has the time of each entry, so an image has only a list of its store paths.
+  registration =
+    { config, ... }:
+    {
+      systemd.services.register-nix-paths = {
+        description = "Registration of the image's store paths";
+        wantedBy = [ "multi-user.target" ];
+        before = [
+          "nix-daemon.service"
+          "sshd.service"
+        ];
+        unitConfig.ConditionPathExists = "/nix-path-registration";
+        serviceConfig.Type = "oneshot";
+        script = ''
+          ${config.nix.package.out}/bin/nix-store --load-db < /nix-path-registration
+          sync -f /nix/var
+          rm /nix-path-registration
+        '';
+      };
+    };
+
   host =
     system:
     lib.nixosSystem {
       modules = [
         (import ./host.nix self)
         ./disk.nix
+        registration
         { nixpkgs.hostPlatform = system; }
       ];
     };

@@ -1,4 +1,4 @@
-# Disk images of nix/host.nix: qcow2 and raw by make-disk-image, ISO by the installation media's module.
+# Disk images of nix/host.nix: qcow2 and raw by disk-image.nix, ISO by the installation media's module.
 {
   lib,
   nixpkgs,
@@ -12,13 +12,9 @@ let
 
   disk =
     system: format:
-    import "${nixpkgs}/nixos/lib/make-disk-image.nix" {
-      inherit lib format;
-      pkgs = nixpkgs.legacyPackages.${system};
-      inherit (self.nixosConfigurations."replica-${lib.removeSuffix "-linux" system}") config;
-      name = "electrode-${format}";
-      partitionTableType = "efi";
-      diskSize = "auto";
+    nixpkgs.legacyPackages.${system}.callPackage ./disk-image.nix {
+      inherit format;
+      machine = self.nixosConfigurations."replica-${lib.removeSuffix "-linux" system}".config;
     };
 
   iso =
