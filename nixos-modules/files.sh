@@ -46,13 +46,15 @@ refresh() {
     done
 }
 
-# sums ACTION ACTION:FILE...: a line for each file with that action, which changes with its content.
+# sums ACTION ACTION:FILE...: a line for each readable file with that action, which changes with its content.
 sums() {
     wanted=$1
     shift
     for pair; do
-        [ "${pair%%:*}" != "$wanted" ] || cat -- "${pair#*:}" 2> /dev/null | sha256sum
+        shift
+        [ "${pair%%:*}" != "$wanted" ] || set -- "$@" "${pair#*:}"
     done
+    [ $# = 0 ] || sha256sum -- "$@" 2> /dev/null || true
 }
 
 # watch UNIT SECONDS ACTION:FILE...: reads the files, then reloads or restarts the unit in the background whenever
