@@ -105,12 +105,17 @@
 
       checks = forAllSystems (pkgs: import ./nix/checks.nix { inherit lib pkgs self; });
 
-      # Every VM test, with all its attributes, such as `driverInteractive`.
+      # Every VM test, with all its attributes, such as `driverInteractive`, and all other checks as one.
       legacyPackages = forAllSystems (
         pkgs:
         import ./nix/vm-tests.nix {
           inherit lib pkgs self;
           previous = if "${previous}" == "${nixpkgs}" then throw noPrevious else previous;
+        }
+        // {
+          checks-without-kvm = pkgs.linkFarm "electrode-checks" (
+            lib.filterAttrs (name: _: !lib.hasPrefix "vm-" name) self.checks.${pkgs.stdenv.hostPlatform.system}
+          );
         }
       );
 

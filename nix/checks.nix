@@ -1,4 +1,4 @@
-# What `nix flake check` builds: the package and its tests, lints and formats, the module, and five scenarios on
+# What `nix flake check` builds: the package and its tests, lints and formats, the module, and seven scenarios on
 # nixpkgs' default kernel. The other scenarios and kernels are in `legacyPackages`.
 {
   lib,
@@ -26,6 +26,7 @@ let
       pname = "electrode-${name}";
       # Tests compare the code with pages and with the module, which the package doesn't need.
       src = self;
+      after = before.${name} or null;
       nativeBuildInputs = old.nativeBuildInputs ++ inputs;
       buildPhase = ''
         runHook preBuild
@@ -56,9 +57,37 @@ let
     ];
   };
 
-  # A test holds on to its machines' configurations; hydraJob keeps only the derivation.
-  vmTests = lib.genAttrs [ "vm-boot" "vm-failover" "vm-group" "vm-partition" "vm-power-cut" ] (
-    name: lib.hydraJob self.legacyPackages.${pkgs.stdenv.hostPlatform.system}.${name}
+  # The large checks run one after the other, whatever `max-jobs` is: together they would exhaust a laptop's memory,
+  # and their timeouts. Each has the one before it among its inputs.
+  order = [
+    "package"
+    "clippy"
+    "tests"
+    "vm-boot"
+    "vm-group"
+    "vm-failover"
+    "vm-partition"
+    "vm-power-cut"
+    "vm-production"
+    "vm-shards"
+  ];
+  before = builtins.listToAttrs (
+    builtins.genList (place: {
+      name = builtins.elemAt order (place + 1);
+      value = self.checks.${pkgs.stdenv.hostPlatform.system}.${builtins.elemAt order place};
+    }) (builtins.length order - 1)
+  );
+
+  # A test holds on to its machines' configurations. hydraJob keeps only the derivation, and nothing else refers to this
+  # import, so the evaluator frees each test before it starts the next.
+  vmTests = lib.genAttrs (builtins.filter (lib.hasPrefix "vm-") order) (
+    name:
+    builtins.seq before.${name} lib.hydraJob
+      (import ./vm-tests.nix {
+        inherit lib pkgs self;
+        previous = null;
+        after = before.${name};
+      }).${name}
   );
 in
 {

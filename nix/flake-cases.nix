@@ -122,13 +122,19 @@ let
       runtimeShell = "/bin/sh";
       writeText = name: _: "/nix/store/${name}";
       writeShellScriptBin = _: text: text;
-      testers.runNixOSTest = test: test;
+      testers.runNixOSTest = test: test // { outPath = "/${test.name}"; };
+      linkFarm = _: links: links;
       callPackage =
         file: arguments:
         arguments
         // {
           outPath = toString file;
-          overrideAttrs = change: change { nativeBuildInputs = [ ]; };
+          overrideAttrs =
+            change:
+            let
+              changed = change { nativeBuildInputs = [ ]; };
+            in
+            changed // { outPath = "/${changed.pname}"; };
         };
     };
 
@@ -142,9 +148,16 @@ let
   self = outputsWith "/previous";
 
   checks = self.checks.x86_64-linux;
-  tests = self.legacyPackages.x86_64-linux;
+  tests = removeAttrs self.legacyPackages.x86_64-linux [ "checks-without-kvm" ];
   vmChecks = attrValues (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) checks);
-  buildsOf = test: test.nodes.replica0.systemd.tmpfiles.rules;
+  # The length of the chain of VM checks that wait for this one.
+  followers =
+    check:
+    let
+      next = filter (test: lib.hasInfix "# ${check}\n" test.testScript) vmChecks;
+    in
+    if next == [ ] then 0 else 1 + followers (head next);
+  buildsOf = test: test.nodes.replica0.systemd.tmpfiles.rules or [ ];
   packagesOf = node: node.environment.systemPackages;
   locked = (lib.importJSON ../flake.lock).nodes.root.inputs;
   upgradeWithoutPrevious = buildsOf (outputsWith nixpkgs).legacyPackages.x86_64-linux.vm-upgrade;
@@ -168,7 +181,14 @@ let
   rules = {
     "checks.tests has a bash with `complete`" =
       elem "bashInteractive-commands" checks.tests.nativeBuildInputs;
-    "`nix flake check` runs one to six VM tests" = vmChecks != [ ] && builtins.length vmChecks <= 6;
+    "`nix flake check` runs its VM tests one at a time, after the other tests" =
+      vmChecks != [ ] && followers checks.tests == builtins.length vmChecks;
+    "a VM test that is built by its name waits for no other" = all (
+      test: !lib.hasInfix "# /electrode-" test.testScript
+    ) (attrValues tests);
+    "checks-without-kvm has all other checks" =
+      attrNames self.legacyPackages.x86_64-linux.checks-without-kvm
+      == attrNames (removeAttrs checks (attrNames tests));
     "`nix flake check` boots only the default kernel" = all (
       test: all (node: node.boot.kernelPackages == "linuxPackages") (attrValues test.nodes)
     ) vmChecks;

@@ -5,6 +5,8 @@
   lib,
   pkgs,
   previous,
+  # A derivation that has to be built before a test starts.
+  after ? "",
   self,
 }:
 let
@@ -42,7 +44,7 @@ let
         default = "6.12";
       }
       .${kernel} or kernel
-    ) scenario.kernels;
+    ) (if scenario ? manual then [ "6.12" ] else scenario.kernels);
 
   electrode = self.packages.${pkgs.stdenv.hostPlatform.system}.electrode;
   tests = pkgs.callPackage ./test-programs.nix { };
@@ -93,15 +95,63 @@ let
       services.electrode = group.settings.${name} or { };
     };
 
+  # A machine of the manual's production set-up, or its client. NixOS's firewall is on by default.
+  manualMachine =
+    scenario: packages: name:
+    let
+      manual = import ./vm-manual.nix self scenario;
+      forced = settings: { services.electrode = lib.mapAttrs (_: lib.mkForce) settings; };
+      replica.specialisation = lib.mapAttrs (_: settings: {
+        configuration = forced settings;
+      }) manual.deployments;
+      client = {
+        environment.systemPackages = [
+          electrode
+          pkgs.openssl
+          pkgs.redis
+          (pkgs.python3.withPackages (python: [ python.redis ]))
+        ];
+        systemd.tmpfiles.rules = [
+          "L+ /run/packages/production.md - - - - ${../docs/operating/production.md}"
+          "L+ /run/packages/redis_writer.py - - - - ${../vm-tests/scenarios/redis_writer.py}"
+        ];
+      };
+      # The test driver provides nixpkgs, and its platform can't be set again.
+      withoutPlatform = module: if builtins.isAttrs module then removeAttrs module [ "nixpkgs" ] else module;
+    in
+    {
+      imports =
+        if name == "client" then
+          [ client ]
+        else
+          map withoutPlatform manual.modules.${name}
+          ++ [
+            (forced manual.overrides)
+            replica
+          ];
+      boot.kernelPackages = packages;
+      virtualisation.memorySize = 1024;
+      virtualisation.diskSize = 4096;
+      networking.interfaces.eth1.ipv4.addresses = [
+        {
+          address = manual.hosts.${name};
+          prefixLength = 24;
+        }
+      ];
+    };
+
   test =
     label: name: scenario: packages:
     let
-      script = builtins.readFile (../vm-tests/scenarios + "/${name}.py");
+      read = name: builtins.readFile (../vm-tests/scenarios + "/${name}.py");
+      parts = [ "prelude" ] ++ lib.optional (scenario ? manual) "manual" ++ [ name ];
     in
     pkgs.testers.runNixOSTest {
       name = "electrode-${label}";
-      nodes = lib.genAttrs scenario.machines (machine scenario script packages);
-      testScript = builtins.readFile ../vm-tests/scenarios/prelude.py + "\n" + script;
+      nodes = lib.genAttrs scenario.machines (
+        if scenario ? manual then manualMachine scenario packages else machine scenario (read name) packages
+      );
+      testScript = lib.concatStringsSep "\n" (map read parts ++ [ "# ${after}\n" ]);
     };
 in
 lib.concatMapAttrs (
@@ -110,7 +160,8 @@ lib.concatMapAttrs (
     kernel: packages:
     let
       label =
-        if kernel == "default" then name else "${name}-${builtins.replaceStrings [ "." ] [ "-" ] kernel}";
+        lib.removePrefix "nixos-" name
+        + (if kernel == "default" then "" else "-${builtins.replaceStrings [ "." ] [ "-" ] kernel}");
     in
     lib.optionalAttrs (meant scenario kernel) { "vm-${label}" = test label name scenario packages; }
   ) kernels

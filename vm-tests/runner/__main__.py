@@ -86,7 +86,7 @@ def main() -> int:
                 cards=available(qemu, cards),
                 progress=Progress("--verbose" in sys.argv[2:], kernel["name"], began),
             )
-            run = partial(run_scenarios, common, kernel["name"], list(names), scenarios, plan["scripts"])
+            run = partial(run_scenarios, common, kernel["name"], list(names), scenarios, plan)
             jobs.append(Job(processors=min(len(names), PROCESSORS), run=run))
     # Jobs with a single machine come first. They can share the processors, and every kernel has to
     # pass them.
@@ -97,7 +97,7 @@ def main() -> int:
     return 1 if failures else 0
 
 
-def run_scenarios(common: Plan, kernel: str, names: list[str], scenarios: list[str], scripts: str) -> list[str]:
+def run_scenarios(common: Plan, kernel: str, names: list[str], scenarios: list[str], plan: dict) -> list[str]:
     """Runs scenarios with the same machines one after the other, without a boot in between; those that failed."""
     shutil.rmtree(common.folder, ignore_errors=True)
     try:
@@ -114,8 +114,9 @@ def run_scenarios(common: Plan, kernel: str, names: list[str], scenarios: list[s
                 if number > 0:
                     machines.reset()
                 found = machines.names_for_scripts()
-                for part in ("prelude", name):
-                    source = (Path(scripts) / f"{part}.py").read_text(encoding="utf-8")
+                steps = ["manual"] if "manual" in plan["scenarios"][name] else []
+                for part in ("prelude", *steps, name):
+                    source = (Path(plan["scripts"]) / f"{part}.py").read_text(encoding="utf-8")
                     machines.run(part, source, found)
                 seconds, processor = time.monotonic() - started, machines.cpu_seconds() - used
                 common.progress.line(f"ok      {label}: {seconds:.0f} s ({processor:.0f} s of processor time)")

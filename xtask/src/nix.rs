@@ -3,6 +3,7 @@
 //! golden files. Then systemd and the `electrode` binary check them.
 
 mod alerts;
+mod disk;
 mod image;
 pub(crate) mod inputs;
 mod manual;
@@ -56,8 +57,7 @@ pub(crate) fn run(arguments: &Nix) -> Result<()> {
     with_tool("deadnix", "deadnix", |tool| {
         output_of(Command::new(tool).arg("--fail").args(&files)).map(drop)
     })?;
-    let cases = root().join("nix/module-cases.nix");
-    let text = output_of(nix()?.args(["--eval", "--strict", "--json"]).arg(cases))?;
+    let text = evaluate("module-cases.nix")?;
     let cases: Value = serde_json::from_str(&text).context("the cases as JSON")?;
     if cases["broken"] != serde_json::json!([]) {
         bail!(
@@ -72,6 +72,8 @@ pub(crate) fn run(arguments: &Nix) -> Result<()> {
     }
     let rendered = rendered(&cases)?;
     compare(&rendered)?;
+    compare(&[("production.nix".into(), manual::production()?)].into())?;
+    evaluate("vm-manual-debian.nix")?;
     let folder = target()?.join("nix");
     inputs::check_files(&binary)?;
     settings_checks(&cases["settingsChecks"], &binary, &folder)?;
@@ -86,6 +88,7 @@ pub(crate) fn run(arguments: &Nix) -> Result<()> {
     units(&units_and_configs, &binary)?;
     alerts::check(units_and_configs.values(), &binary, &folder.join("alerts"))?;
     image::check(&binary, &folder.join("image"))?;
+    disk::check(&folder.join("disk"))?;
     let nixpkgs = arguments.nixpkgs.as_deref().map(fs::canonicalize);
     let nixpkgs = nixpkgs.transpose().context("--nixpkgs")?;
     scenarios::check(
@@ -94,6 +97,16 @@ pub(crate) fn run(arguments: &Nix) -> Result<()> {
         nixpkgs.as_deref(),
     )?;
     manual::check(&binary, &folder.join("manual"), nixpkgs.as_deref())
+}
+
+/// The value of a file in `nix/`, as JSON.
+pub(crate) fn evaluate(name: &str) -> Result<String> {
+    ensure!(
+        tools::provided("nix-instantiate", "nix-bin"),
+        "nix/{name} needs nix-instantiate: sudo apt-get install nix-bin"
+    );
+    let file = root().join("nix").join(name);
+    output_of(nix()?.args(["--eval", "--strict", "--json"]).arg(file))
 }
 
 /// The strings of a JSON array.

@@ -142,7 +142,8 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
         let disk = match kernel.system() {
             None => guest::write(&archive, fetched, &built, previous).map(|()| None)?,
             Some(suite) => {
-                guest::write_debian(&archive, fetched, &built, previous)?;
+                let follows_manual = names.iter().any(|name| table[name]["manual"].is_object());
+                guest::write_debian(&archive, fetched, &built, previous, follows_manual)?;
                 Some(images::provide(
                     suite,
                     kernel.cloud,

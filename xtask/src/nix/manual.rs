@@ -49,6 +49,14 @@ fn paste(flake: &str, snippet: &str) -> Result<String> {
     Ok(flake.replacen(line, &format!("{snippet}{kept}"), 1))
 }
 
+/// The flake with the snippets of the production page.
+pub(super) fn production() -> Result<String> {
+    let page = fs::read_to_string(root().join(PAGE))?;
+    let flake = *blocks(&page, "nix").first().context("the page's flake")?;
+    let page = fs::read_to_string(root().join("docs/operating/production.md"))?;
+    (blocks(&page, "nix").into_iter()).try_fold(flake.to_owned(), |flake, it| paste(&flake, it))
+}
+
 pub(super) fn check(binary: &Path, folder: &Path, nixpkgs: Option<&Path>) -> Result<()> {
     let _ = fs::remove_dir_all(folder);
     fs::create_dir_all(folder.join("hardware"))?;

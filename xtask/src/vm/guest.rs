@@ -13,7 +13,7 @@ use super::archive::Archive;
 use super::kernels::{Fetched, succeed};
 use crate::FEATURES;
 use crate::cargo::{Executable, cargo, executables, root};
-use crate::deb;
+use crate::{deb, nix};
 
 /// Tools that busybox supports only partly, or that scenarios need in their usual version.
 const TOOLS: &[(&str, &str)] = &[
@@ -125,6 +125,7 @@ pub(crate) fn write_debian(
     kernel: &Fetched,
     built: &Built,
     previous: Option<&Path>,
+    follows_manual: bool,
 ) -> Result<()> {
     let mut archive = Archive::default();
     for folder in ["proc", "sys", "dev", "run", "system"] {
@@ -154,7 +155,15 @@ pub(crate) fn write_debian(
         let page = root().join("docs/operating").join(name);
         archive.copy(&format!("packages/{name}"), &page)?;
     }
-    add_modules(&mut archive, kernel)?;
+    let mut firewall: &[&str] = &[];
+    if follows_manual {
+        let machines = nix::evaluate("vm-manual-debian.nix")?;
+        archive.file("packages/manual.json", machines.as_bytes())?;
+        let writer = root().join("vm-tests/scenarios/redis_writer.py");
+        archive.copy("packages/redis_writer.py", &writer)?;
+        firewall = &["nft_ct"];
+    }
+    add_modules(&mut archive, kernel, firewall)?;
     fs::write(path, archive.finish()?).with_context(|| format!("writing {}", path.display()))
 }
 
@@ -198,13 +207,13 @@ pub(crate) fn write(
     if !built.workspace.is_empty() {
         add_workspace(&mut archive, &mut programs, &built.workspace)?;
     }
-    add_modules(&mut archive, kernel)?;
+    add_modules(&mut archive, kernel, &[])?;
     let bytes = archive.finish()?;
     fs::write(path, bytes).with_context(|| format!("writing {}", path.display()))
 }
 
-fn add_modules(archive: &mut Archive, kernel: &Fetched) -> Result<()> {
-    for (list, modules) in [("order", kernel.modules()?), ("cards", kernel.cards()?)] {
+fn add_modules(archive: &mut Archive, kernel: &Fetched, more: &[&str]) -> Result<()> {
+    for (list, modules) in [("order", kernel.modules(more)?), ("cards", kernel.cards()?)] {
         let order: Vec<&str> = modules.iter().map(|(name, _)| name.as_str()).collect();
         archive.file(
             &format!("modules/{list}"),

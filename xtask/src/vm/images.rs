@@ -3,6 +3,7 @@
 //! machines have their own.
 
 use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,8 +13,8 @@ use super::kernels::{DEBIAN, KEYRING, mirror, succeed};
 use crate::tools;
 
 /// The packages that scenarios need besides the essential ones.
-const PACKAGES: &str =
-    "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl,redis-tools";
+const PACKAGES: &str = "systemd,systemd-sysv,udev,dbus,iproute2,kmod,procps,libgcc-s1,ethtool,openssl,\
+                        redis-tools,python3-redis,nftables";
 
 /// What a cloud's machine has in addition.
 const CLOUD: &str = "cloud-init,openssh-server";
@@ -28,7 +29,9 @@ pub(crate) fn provide(suite: &str, cloud: bool, folder: &Path) -> Result<PathBuf
     } else {
         (suite.to_owned(), PACKAGES.to_owned())
     };
-    let image = folder.join(format!("{name}.ext4"));
+    // An image with other packages isn't reused.
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&packages);
+    let image = folder.join(format!("{name}-{hash:x}.ext4"));
     if image.is_file() {
         return Ok(image);
     }

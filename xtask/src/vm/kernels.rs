@@ -215,8 +215,8 @@ impl Kernel {
 impl Fetched {
     /// The guest's modules as (name, object), in the order in which they have to be loaded. Modules
     /// that are built into the kernel are left out.
-    pub(crate) fn modules(&self) -> Result<Vec<(String, Vec<u8>)>> {
-        self.search(MODULES)
+    pub(crate) fn modules(&self, more: &[&str]) -> Result<Vec<(String, Vec<u8>)>> {
+        self.search(&[MODULES, more].concat())
     }
 
     /// The drivers of network cards in the same form.
