@@ -44,8 +44,8 @@ root_mib=$(find "$work/root" -type f -printf '%s\n' -o -printf '0\n' |
 truncate -s "${root_mib}M" "$work/root.ext4"
 mke2fs -q -t ext4 -T default -b 4096 -i $bytes_per_inode -L nixos -U "$(uuid ext4)" -d "$work/root" \
     -E "hash_seed=$(uuid hash),no_copy_xattrs,nodiscard,lazy_itable_init=1,lazy_journal_init=1" "$work/root.ext4"
-# The root directory is inode 2, and the other files are numbered from 12.
-last=$((11 + $(find "$work/root" -mindepth 1 -printf . | wc -c)))
+# The root directory is inode 2. The other files are numbered from 12 without gaps, and some are ext4's own.
+last=$(dumpe2fs -h "$work/root.ext4" | awk '/^Inode count:/ { n += $3 } /^Free inodes:/ { n -= $3 } END { print n }')
 for inode in 2 $(seq 12 $last); do
     printf "set_inode_field <$inode> %s\n" 'uid 0' 'gid 0' 'atime @1' 'ctime @1' 'mtime @1'
 done > "$work/commands"

@@ -19,6 +19,11 @@ const TOOLS: [(&str, &str); 4] = [
 /// The second builder differs in its directory, time, time zone, order of files, hard links and holes, and as root also in its user.
 const SCRIPT: &str = r#"
 umask 022
+# Newer versions give an inode to a file of their own by default.
+if mke2fs -qn -t ext4 -O orphan_file probe 64M; then
+    printf '[fs_types]\next4 = {\nfeatures = has_journal,extent,orphan_file\n}\n' > mke2fs.conf
+    export MKE2FS_CONFIG=../mke2fs.conf
+fi
 files() {
     mkdir -p $1/{boot/EFI,root/etc,store/package}
     for number in $2; do echo $number | tee $1/boot/EFI/file-$number > $1/store/package/file-$number; done
