@@ -10,11 +10,11 @@ let
     {
       systemd.services.register-nix-paths = {
         description = "Registration of the image's store paths";
-        wantedBy = [ "multi-user.target" ];
-        before = [
-          "nix-daemon.service"
-          "sshd.service"
-        ];
+        # Before any ordinary service, since a garbage collection would delete the unregistered system.
+        wantedBy = [ "sysinit.target" ];
+        after = [ "local-fs.target" ];
+        before = [ "sysinit.target" ];
+        unitConfig.DefaultDependencies = false;
         unitConfig.ConditionPathExists = "/nix-path-registration";
         serviceConfig.Type = "oneshot";
         script = ''
