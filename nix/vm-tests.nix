@@ -101,9 +101,22 @@ let
     let
       manual = import ./vm-manual.nix self scenario;
       forced = settings: { services.electrode = lib.mapAttrs (_: lib.mkForce) settings; };
-      replica.specialisation = lib.mapAttrs (_: settings: {
-        configuration = forced settings;
-      }) manual.deployments;
+      # The manual installs the secrets before the first deployment, but a test's machine boots a deployed system.
+      afterSecrets =
+        unit:
+        lib.genAttrs [ unit "${unit}-files" ] (_: {
+          unitConfig.ConditionPathExists = "/var/lib/secrets";
+        });
+      replica =
+        { config, ... }:
+        {
+          specialisation = lib.mapAttrs (_: settings: {
+            configuration = forced settings;
+          }) manual.deployments;
+          systemd.services =
+            afterSecrets "electrode"
+            // lib.optionalAttrs config.services.electrode-archive.enable (afterSecrets "electrode-archive");
+        };
       client = {
         environment.systemPackages = [
           electrode
@@ -117,7 +130,8 @@ let
         ];
       };
       # The test driver provides nixpkgs, and its platform can't be set again.
-      withoutPlatform = module: if builtins.isAttrs module then removeAttrs module [ "nixpkgs" ] else module;
+      withoutPlatform =
+        module: if builtins.isAttrs module then removeAttrs module [ "nixpkgs" ] else module;
     in
     {
       imports =

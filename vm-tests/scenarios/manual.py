@@ -39,7 +39,10 @@ def prepare_debian(machine) -> None:
 
 
 def deploy(replica, name: str) -> None:
-    """Switches to the manual's configuration, `printed`, or to a deployment of nix/vm-manual.nix."""
+    """Switches to the manual's configuration, `printed`, or to a deployment of nix/vm-manual.nix.
+
+    A machine of NixOS's driver always boots `printed`.
+    """
     if not debian:
         system = "/run/booted-system" + ("" if name == "printed" else f"/specialisation/{name}")
         replica.succeed(f"{system}/bin/switch-to-configuration test 2>&1", timeout=600)
@@ -102,9 +105,10 @@ def create_group(scenario: str) -> None:
     client.wait_for_unit("multi-user.target")
     client.succeed(printed("electrode keygen group-key"), timeout=120)
     install_secrets()
-    if debian:
-        for replica in replicas:
-            deploy(replica, "printed")
+    for replica in replicas:
+        deploy(replica, "printed")
+        # A later crash must not lose the set-up. Electrode has to sync its own files.
+        replica.succeed("sync")
     write_file(client, "config.txt", replica0.succeed("cat /etc/electrode/config.txt"))
     wait_group()
 
@@ -129,8 +133,6 @@ def check_access(shards: int) -> None:
 def fail_over() -> None:
     roles = [client.succeed(redis_cli(host, "role")).split()[0] for host in HOSTS]
     primary = replicas[roles.index("master")]
-    # Only Electrode's files have to survive without this.
-    primary.succeed("sync /var/lib/secrets/*" if not debian else "sync")
     primary.crash()
     wait_writes()
     primary.start()
@@ -206,7 +208,7 @@ def wait_archived(key: str) -> None:
 
 
 def restore() -> None:
-    """Follows "Restore" in production.md, inside of "While replicas are stopped" in nixos.md."""
+    """Follows "While replicas are stopped" in nixos.md, with the commands of "Restore" in production.md."""
     wait_archived("last")
     replica2.succeed(printed("--output latest.backup"), timeout=120)
     backup = replica2.succeed("tar -cz latest.backup | base64 -w 0")
