@@ -20,8 +20,9 @@ const TOOLS: [(&str, &str); 4] = [
 const SCRIPT: &str = r#"
 umask 022
 # Newer versions give an inode to a file of their own by default.
-if mke2fs -qn -t ext4 -O orphan_file probe 64M; then
-    printf '[fs_types]\next4 = {\nfeatures = has_journal,extent,orphan_file\n}\n' > mke2fs.conf
+truncate -s 64M probe
+if mke2fs -qn -t ext4 -O orphan_file probe; then
+    printf '[fs_types]\next4 = {\nfeatures = has_journal,extent,orphan_file\ninode_size = 256\n}\n' > mke2fs.conf
     export MKE2FS_CONFIG=../mke2fs.conf
 fi
 files() {
