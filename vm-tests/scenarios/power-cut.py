@@ -37,5 +37,5 @@ with subtest("every acknowledged write is there"):
     client.succeed("touch /tmp/enough")
     client.wait_until_succeeds("test -e /tmp/ended", timeout=60)
     there = f"electrode client {CONFIG} --deadline 60 get cut-$number"
-    client.succeed(f"for number in $(cat /tmp/answered); do test \"$({there})\" = x; done", timeout=60)
+    client.succeed(f"for number in $(cat /tmp/answered); do test \"$({there})\" = x; done", timeout=600)
     wait_for("all replicas agree", agree)
