@@ -108,11 +108,21 @@ let
           unitConfig.ConditionPathExists = "/var/lib/secrets";
         });
       replica =
-        { config, ... }:
+        { config, extendModules, ... }:
         {
-          specialisation = lib.mapAttrs (_: settings: {
-            configuration = forced settings;
-          }) manual.deployments;
+          # The evaluator would keep the configuration of a `specialisation`. Of these systems it keeps only the paths.
+          environment.etc.deployments.source = pkgs.linkFarm "deployments" (
+            lib.mapAttrs (
+              _: settings:
+              let
+                modules = [
+                  (forced settings)
+                  { environment.etc.deployments.enable = false; }
+                ];
+              in
+              "${(extendModules { inherit modules; }).config.system.build.toplevel}"
+            ) manual.deployments
+          );
           systemd.services =
             afterSecrets "electrode"
             // lib.optionalAttrs config.services.electrode-archive.enable (afterSecrets "electrode-archive");

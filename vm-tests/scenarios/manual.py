@@ -44,7 +44,7 @@ def deploy(replica, name: str) -> None:
     A machine of NixOS's driver always boots `printed`.
     """
     if not debian:
-        system = "/run/booted-system" + ("" if name == "printed" else f"/specialisation/{name}")
+        system = "/run/booted-system" + ("" if name == "printed" else f"/etc/deployments/{name}")
         replica.succeed(f"{system}/bin/switch-to-configuration test 2>&1", timeout=600)
         return
     deployment = debian[replica.name]["deployments"][name]
