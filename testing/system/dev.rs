@@ -379,21 +379,41 @@ fn options_that_cannot_work_are_usage_errors() {
 
 #[test]
 fn connections_beyond_the_limit_are_refused_and_the_others_are_served() {
+    use std::os::fd::AsRawFd;
+    use std::time::Duration;
+
+    use nix::errno::Errno;
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    use nix::sys::socket::{MsgFlags, recv};
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     if !electrode_testkit::require(files >= 8192, "the limit of open files is below 8,192") {
         return;
     }
     setrlimit(Resource::RLIMIT_NOFILE, files, files).unwrap();
     let dev = Dev::start(&[]);
-    let (address, mut first) = (dev.line("Redis").remove(1), dev.redis());
-    let mut others: Vec<_> = (0..2000)
-        .map(|_| TcpStream::connect(&address).unwrap())
-        .collect();
-    let mut refusal = String::new();
-    others.pop().unwrap().read_to_string(&mut refusal).unwrap();
-    assert_eq!(refusal, "-ERR max number of clients reached\r\n");
-    assert_eq!(first.incr("served", 1), Ok(1));
+    let address = dev.line("Redis").remove(1);
+    let connect = || {
+        let stream = TcpStream::connect(&address).unwrap();
+        let timeout = Duration::from_secs(5);
+        stream.set_read_timeout(Some(timeout)).unwrap();
+        stream
+    };
+    let receives = |mut stream: &TcpStream, expected: &[u8]| {
+        let mut reply = vec![0; expected.len()];
+        stream.read_exact(&mut reply).is_ok() && reply == expected
+    };
+    let mut others: Vec<TcpStream> = Vec::new();
+    // On a busy machine a failover closes some connections, which makes room for new ones.
+    wait_until("a refused connection beside a served one", || {
+        others.retain(|stream| {
+            let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
+            recv(stream.as_raw_fd(), &mut [0], flags) == Err(Errno::EAGAIN)
+        });
+        others.resize_with(2000, connect);
+        receives(&connect(), b"-ERR max number of clients reached\r\n")
+            && others[0].write_all(b"SET served 1\r\n").is_ok()
+            && receives(&others[0], b"+OK\r\n")
+    });
     drop(others);
     wait_until("room for a new client", || {
         let client = redis::Client::open(format!("redis://{address}")).unwrap();
