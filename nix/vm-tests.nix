@@ -110,6 +110,8 @@ let
       replica =
         { config, extendModules, ... }:
         {
+          # A test machine has switch-to-configuration only on request.
+          system.switch.enable = true;
           # The evaluator would keep the configuration of a `specialisation`. Of these systems it keeps only the paths.
           environment.etc.deployments.source = pkgs.linkFarm "deployments" (
             lib.mapAttrs (

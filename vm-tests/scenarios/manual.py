@@ -29,7 +29,6 @@ def install_secrets() -> None:
 
 
 def prepare_debian(machine) -> None:
-    machine.wait_for_unit("multi-user.target")
     machine.succeed(
         "dpkg --extract /run/packages/electrode.deb package && mv package/usr/bin/electrode /usr/bin",
         "install -D /run/packages/files.sh /nix/store/electrode-files && mkdir /etc/electrode",
@@ -98,11 +97,12 @@ def writing():
 
 def create_group(scenario: str) -> None:
     start_all()
+    for machine in machines:
+        machine.wait_for_unit("multi-user.target")
     if client.execute("test -e /etc/NIXOS")[0] != 0:
         debian.update(json.loads(client.succeed("cat /run/packages/manual.json"))[scenario])
         for machine in machines:
             prepare_debian(machine)
-    client.wait_for_unit("multi-user.target")
     client.succeed(printed("electrode keygen group-key"), timeout=120)
     install_secrets()
     for replica in replicas:
