@@ -19,12 +19,14 @@ mod job;
 mod machine;
 pub mod scripts;
 pub mod settings;
+mod spill;
 pub mod table;
 pub mod time_slice;
 
 pub use headroom::Resident;
 pub use job::{Job, Workers};
-pub use machine::{Machine, Spools};
+pub use machine::Machine;
+pub use spill::Spools;
 
 /// The version of Redis whose commands the server has. Client libraries choose their commands by it.
 pub const REDIS_VERSION: &str = "7.4.0";

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::stopwatch::Stopwatch;
-use electrode_store::{Defragmentation, Kv, Spool, cluster, level, slot};
+use electrode_store::{Defragmentation, Kv, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::state_machine::Step;
 use electrode_vr::{
@@ -23,16 +23,11 @@ use crate::job::{Job, Workers};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Resolved, Run};
 use crate::settings::{self, Given, shared};
+use crate::spill::{Snapshots, Spools};
 use crate::time_slice::TimeSlice;
 
 /// A fetched state goes to a file if the old one takes more than one part in so many of the memory limit.
 const SPOOLS_FROM: u64 = 16;
-
-/// Makes temporary files.
-pub trait Spools: std::fmt::Debug {
-    /// A file with room for so many bytes, if there can be one.
-    fn open(&self, bytes: u64) -> Option<Arc<dyn Spool>>;
-}
 
 /// A store with scripts. Clones are handles to the same one.
 #[derive(Clone, Debug)]
@@ -58,7 +53,8 @@ struct Shared {
     /// Whether it gives this group all slots, and whether this process has seen keys outside a cluster.
     claims_all_slots: Cell<bool>,
     had_keys: Cell<bool>,
-    spools: RefCell<Option<Box<dyn Spools>>>,
+    spools: RefCell<Option<Arc<dyn Spools>>>,
+    snapshots: RefCell<Snapshots>,
     /// The scripts that the primary runs in the background.
     resolving: Pending<Result<Resolved, Needs>>,
     facts: RefCell<Inquiry>,
@@ -100,16 +96,17 @@ impl Machine {
             claims_all_slots: Cell::default(),
             had_keys: Cell::default(),
             spools: RefCell::default(),
+            snapshots: RefCell::default(),
             resolving: RefCell::default(),
             facts: RefCell::default(),
             applying: RefCell::default(),
         }))
     }
 
-    /// The same at a replica that can keep a fetched state in a file until it is whole.
+    /// The same at a replica that can keep a fetched state in a file until it is whole, and a snapshot while it is sent.
     #[must_use]
     pub fn spooling(self, spools: impl Spools + 'static) -> Machine {
-        self.0.spools.replace(Some(Box::new(spools)));
+        self.0.spools.replace(Some(Arc::new(spools)));
         self
     }
 
@@ -153,6 +150,9 @@ impl Machine {
         let (start, headroom) = known.get_or_insert_with(|| (Instant::now(), Headroom::default()));
         let (admits, waited) = headroom.admits(start.elapsed(), limit, resident);
         (self.0.memory_wait).fetch_add(waited.as_micros() as u64, Relaxed);
+        if let (false, Some(spools)) = (waited.is_zero(), &*self.0.spools.borrow()) {
+            self.0.snapshots.borrow_mut().charge(waited, spools);
+        }
         !admits
     }
 
@@ -534,7 +534,12 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self) -> Kv {
-        self.store().snapshot()
+        let snapshot = self.store().snapshot();
+        // A limit may be set while the snapshot is in use.
+        match self.0.resident.get().is_some() && self.0.spools.borrow().is_some() {
+            true => self.0.snapshots.borrow_mut().movable(snapshot),
+            false => snapshot,
+        }
     }
 
     fn empty_snapshot(&self) -> Kv {

@@ -1,11 +1,15 @@
 //! Clients make everything grow that they can, at a full store. Each replica has a cgroup of 1.25 times its memory limit.
 
 use std::io::{Read as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use electrode_lab::{MemoryLimit, root_or_skip};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use redis::{Commands as _, Connection, RedisResult, Value};
 
-use super::harness::{Group, Stream};
+use super::harness::{Group, StopOnDrop, Stream};
 use crate::setup::{self, Part};
 
 const LIMIT: u64 = 256 << 20;
@@ -162,34 +166,45 @@ fn peak_bytes(pid: u32) -> u64 {
     kib.parse::<u64>().unwrap() << 10
 }
 
-#[test]
-fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends() {
+const HASHES: usize = 80_000;
+
+/// Sets these fields in each hash. During a snapshot a write of a few bytes copies a whole hash.
+fn set_all(url: &str, fields: &[(u8, String)]) {
     const PIPELINE: usize = 200;
-    const HASHES: usize = 80_000;
+    let connection = &mut redis::Client::open(url).unwrap().get_connection().unwrap();
+    for first in (0..HASHES).step_by(PIPELINE) {
+        let mut pipeline = redis::pipe();
+        (first..first + PIPELINE).for_each(|key| _ = pipeline.hset_multiple(key, fields));
+        pipeline.exec(connection).unwrap();
+    }
+}
+
+/// A group whose memory limit is nearly full of hashes.
+fn full_of_hashes() -> Option<Group> {
     if setup::skips(
         &[Part::SmallLimit, Part::Shards],
         "it fills a limit of its own at one process",
     ) {
-        return;
+        return None;
     }
     let group = Group::start_with(&["--memory-limit-mib=256"]);
-    let (primary, backup) = (group.primary(), (group.primary() + 1) % 3);
-    let client = redis::Client::open(group.addresses.url(primary)).unwrap();
-    let set_all = |fields: &[(u8, String)]| {
-        let connection = &mut client.get_connection().unwrap();
-        for first in (0..HASHES).step_by(PIPELINE) {
-            let mut pipeline = redis::pipe();
-            (first..first + PIPELINE).for_each(|key| _ = pipeline.hset_multiple(key, fields));
-            pipeline.exec(connection).unwrap();
-        }
+    let fields = [1, 2, 3, 4, 5, 6, 7, 8].map(|field| (field, "v".repeat(210)));
+    set_all(&group.addresses.url(group.primary()), &fields);
+    Some(group)
+}
+
+#[test]
+fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends() {
+    let Some(group) = full_of_hashes() else {
+        return;
     };
-    set_all(&[1, 2, 3, 4, 5, 6, 7, 8].map(|field| (field, "v".repeat(210))));
+    let (primary, backup) = (group.primary(), (group.primary() + 1) % 3);
     for index in [backup, primary] {
-        // This client reads nothing, so its snapshot would stay. Each write of a few bytes then copies a whole hash.
+        // This client reads nothing, so its snapshot would stay.
         let mut holder = group.addresses.stream(index);
         holder.write_all(b"SYNC\r\n").unwrap();
         assert_ne!(holder.read(&mut [0]).unwrap(), 0);
-        set_all(&[(0, index.to_string())]);
+        set_all(&group.addresses.url(primary), &[(0, index.to_string())]);
         group.wait_equal();
         let waited = group.metric(index, "store_memory_wait_microseconds_total");
         assert!(waited > Some(0), "replica {index}");
@@ -197,6 +212,44 @@ fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends()
         let mut rest = Vec::new();
         let _ = holder.read_to_end(&mut rest);
         assert!(rest.len() < HASHES * 1000, "{} bytes", rest.len());
+        let peak = peak_bytes(group.pid(index).unwrap());
+        assert!(peak < LIMIT / 3 * 4, "replica {index} took {peak} bytes");
+    }
+}
+
+#[test]
+fn a_slow_recovery_takes_no_replica_beyond_its_memory_limit() {
+    let Some(mut group) = full_of_hashes() else {
+        return;
+    };
+    let (primary, lost) = (group.primary(), group.backups()[0]);
+    group.kill(lost);
+    std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
+    group.spawn(lost);
+    let (url, is_over) = (group.addresses.url(primary), AtomicBool::new(false));
+    let has_moved = |index| group.log_tail(index, 1000).contains("moved the snapshot");
+    let pid = Pid::from_raw(group.pid(lost).unwrap().cast_signed());
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&is_over);
+        // The replica runs for a hundredth of the time, which is like a narrow link.
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                kill(pid, Signal::SIGSTOP).unwrap();
+                std::thread::sleep(Duration::from_millis(200));
+                kill(pid, Signal::SIGCONT).unwrap();
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        });
+        let mut round = 0;
+        group.poll("a snapshot in a file", || {
+            round += 1;
+            set_all(&url, &[(0, round.to_string())]);
+            (0..3).any(has_moved).then_some(())
+        });
+    });
+    group.wait_ready();
+    group.wait_equal();
+    for index in 0..3 {
         let peak = peak_bytes(group.pid(index).unwrap());
         assert!(peak < LIMIT / 3 * 4, "replica {index} took {peak} bytes");
     }

@@ -141,6 +141,9 @@ impl Pieces for Kv {
 
     fn digest(&self) -> Digest {
         let spooled = self.arriving.spooled.as_ref();
+        if let Some(digest) = spooled.and_then(|it| it.whole) {
+            return digest;
+        }
         let entries = spooled.map_or(self.space.state().0, |it| it.digest());
         let parts = [&entries.to_le_bytes()[..], &self.clocks_record()];
         Digest(hash_of(&parts.concat()))

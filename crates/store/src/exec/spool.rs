@@ -1,13 +1,13 @@
 //! A snapshot that arrives in a file, so that a replica doesn't hold its old state and the new one at once.
 //!
 //! Each entry is parsed and hashed as it arrives, and then dropped. So the snapshot is known to be whole before
-//! the old state goes.
+//! the old state goes. A snapshot that is sent can be read from a file in the same way.
 
 use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 
-use electrode_vr::{Pieces as _, RestoreError};
+use electrode_vr::{Digest, Pieces as _, RestoreError};
 
 use crate::Kv;
 use crate::data::keyspace::{INTERNAL, digest_of_databases};
@@ -22,11 +22,18 @@ pub trait Spool: Debug + Send + Sync {
     /// # Errors
     /// As the file system says.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Fills the buffer.
+    /// Reads exactly so many bytes.
     ///
     /// # Errors
     /// As the file system says.
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    fn read_at(&self, offset: u64, count: usize) -> io::Result<Vec<u8>>;
+    /// Waits until the disk has what was written.
+    ///
+    /// # Errors
+    /// As the file system says.
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The bytes that have arrived.
@@ -36,11 +43,13 @@ pub(crate) struct Spooled {
     pub(super) length: u64,
     /// The digest of each database that has keys.
     digests: [Option<u64>; INTERNAL as usize + 1],
+    /// The digest of a snapshot that was whole from the start.
+    pub(super) whole: Option<Digest>,
 }
 
 impl PartialEq for Spooled {
     fn eq(&self, other: &Spooled) -> bool {
-        (self.length, self.digests) == (other.length, other.digests)
+        (self.length, self.digests, self.whole) == (other.length, other.digests, other.whole)
     }
 }
 
@@ -68,14 +77,11 @@ impl Spooled {
     }
 
     /// # Panics
-    /// If the file can't be read. The old state is gone by then, so the replica has to start again.
+    /// If the file can't be read. The state in memory is gone by then, so the replica has to start again.
     pub(super) fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut piece = vec![0; count.min(left)];
-        if let Err(error) = self.file.read_at(offset, &mut piece) {
-            panic!("reading the fetched state from the state directory: {error}");
-        }
-        piece
+        let piece = self.file.read_at(offset.min(self.length), count.min(left));
+        piece.unwrap_or_else(|error| panic!("reading a snapshot from the state directory: {error}"))
     }
 }
 
@@ -88,6 +94,20 @@ impl Kv {
             file,
             length: 0,
             digests: Default::default(),
+            whole: None,
+        }));
+        kv
+    }
+
+    /// The same snapshot without its keys. The file has its bytes.
+    #[must_use]
+    pub fn read_from(&self, file: Arc<dyn Spool>) -> Kv {
+        let mut kv = Kv::default();
+        kv.arriving.spooled = Some(Box::new(Spooled {
+            file,
+            length: self.length(),
+            digests: Default::default(),
+            whole: Some(self.digest()),
         }));
         kv
     }

@@ -144,9 +144,8 @@ impl Spool for File {
         Ok(())
     }
 
-    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> std::io::Result<()> {
-        buffer.copy_from_slice(&self.0.lock().unwrap()[offset as usize..][..buffer.len()]);
-        Ok(())
+    fn read_at(&self, offset: u64, count: usize) -> std::io::Result<Vec<u8>> {
+        Ok(self.0.lock().unwrap()[offset as usize..][..count].to_vec())
     }
 }
 
@@ -164,6 +163,9 @@ fn a_snapshot_in_a_file_is_the_same_and_holds_no_keys() {
         (0..600).map(|it| lines[it % 4].replace('#', &it.to_string())),
     );
     let bytes = store.kv.piece(0, usize::MAX);
+    let sent = store.kv.read_from(Arc::new(File(bytes.clone().into())));
+    assert!(sent.is_empty() && sent.piece(0, usize::MAX) == bytes && !store.kv.has_clones());
+    assert_eq!(sent.digest(), store.kv.digest());
     let (mut snapshot, mut old) = (Kv::spooling(Arc::new(File::default())), store_with(&[]));
     old.run(&["set", "old", "1"]);
     for piece in bytes.chunks(777) {
