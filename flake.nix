@@ -35,6 +35,10 @@
       '';
     in
     {
+      # `nix flake check` evaluates outputs in the order in which it has first read their names. The VM tests need the most
+      # memory, so they come before the images, whose configurations the evaluator keeps.
+      checks = forAllSystems (pkgs: import ./nix/checks.nix { inherit lib pkgs self; });
+
       packages = forAllSystems (
         pkgs:
         let
@@ -102,8 +106,6 @@
           ];
         };
       });
-
-      checks = forAllSystems (pkgs: import ./nix/checks.nix { inherit lib pkgs self; });
 
       # Every VM test, with all its attributes, such as `driverInteractive`, and all other checks as one.
       legacyPackages = forAllSystems (

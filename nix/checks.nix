@@ -36,8 +36,8 @@ let
       meta = { };
     });
 
-  # A real machine with the module in it, evaluated to its unit.
-  evaluated = lib.nixosSystem {
+  # A real machine with the module in it. No name holds its configuration, so the evaluator frees that.
+  host = {
     modules = [
       (import ./host.nix self)
       ./disk.nix
@@ -79,7 +79,7 @@ let
   );
 
   # A test holds on to its machines' configurations. hydraJob keeps only the derivation, and nothing else refers to this
-  # import, so the evaluator frees each test before it starts the next.
+  # import, so the evaluator can free each test. Its collector is conservative, and still keeps some of them.
   vmTests = lib.genAttrs (builtins.filter (lib.hasPrefix "vm-") order) (
     name:
     builtins.seq before.${name} lib.hydraJob
@@ -123,7 +123,8 @@ in
       '';
 
   module = pkgs.writeText "electrode.service" (
-    builtins.unsafeDiscardStringContext evaluated.config.systemd.units."electrode.service".text
+    builtins.unsafeDiscardStringContext
+      (lib.nixosSystem host).config.systemd.units."electrode.service".text
   );
 }
 // vmTests
