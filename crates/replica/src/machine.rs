@@ -318,6 +318,7 @@ pub(crate) struct AnySnapshot(Option<Box<dyn DynPieces>>);
 trait DynPieces: Any + Debug + Send + Sync {
     fn dyn_length(&self) -> u64;
     fn dyn_piece(&self, offset: u64, count: usize) -> Vec<u8>;
+    fn dyn_piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>>;
     fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError>;
     fn dyn_digest(&self) -> Digest;
     fn dyn_clone(&self) -> Box<dyn DynPieces>;
@@ -330,6 +331,10 @@ impl<P: Pieces> DynPieces for P {
 
     fn dyn_piece(&self, offset: u64, count: usize) -> Vec<u8> {
         self.piece(offset, count)
+    }
+
+    fn dyn_piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        self.piece_to_send(offset, count)
     }
 
     fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
@@ -359,6 +364,11 @@ impl Pieces for AnySnapshot {
     fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
         let snapshot = self.0.as_deref();
         snapshot.map_or_else(Vec::new, |snapshot| snapshot.dyn_piece(offset, count))
+    }
+
+    fn piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        let snapshot = self.0.as_deref();
+        snapshot.map_or(Some(Vec::new()), |it| it.dyn_piece_to_send(offset, count))
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {

@@ -27,6 +27,12 @@ pub trait Pieces: Clone + Default + Debug + Send + Sync + 'static {
     /// bytes. The time that this takes must not grow with the state.
     fn piece(&self, offset: u64, count: usize) -> Vec<u8>;
 
+    /// The same for a peer or a backup, which repeat their requests. `None`: the bytes aren't available now.
+    #[doc(hidden)]
+    fn piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        Some(self.piece(offset, count))
+    }
+
     /// Appends the next chunk, which may end anywhere. The first is added to [`Default::default`].
     ///
     /// # Errors
@@ -204,14 +210,14 @@ impl<A: Pieces, B: Pieces> Joined<A, B> {
     pub fn both(&self) -> (&A, &B) {
         (&self.first, &self.second)
     }
-}
 
-impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
-    fn length(&self) -> u64 {
-        self.front.length() + self.first.length() + self.second.length()
-    }
-
-    fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+    /// A piece, for which `read` gives the bytes of the second part.
+    fn piece_with(
+        &self,
+        offset: u64,
+        count: usize,
+        read: impl FnOnce(u64, usize) -> Option<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
         let first = self.front.length();
         let second = first + self.first.length();
         let mut piece = self.front.piece(offset, count);
@@ -223,11 +229,30 @@ impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
         if piece.len() < count {
             let at = next(&piece) - second;
             if piece.is_empty() {
-                return self.second.piece(at, count);
+                return read(at, count);
             }
-            piece.extend(self.second.piece(at, count - piece.len()));
+            piece.extend(read(at, count - piece.len())?);
         }
-        piece
+        Some(piece)
+    }
+}
+
+impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
+    fn length(&self) -> u64 {
+        self.front.length() + self.first.length() + self.second.length()
+    }
+
+    fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        let piece = self.piece_with(offset, count, |at, count| {
+            Some(self.second.piece(at, count))
+        });
+        piece.expect("both parts are available")
+    }
+
+    fn piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        self.piece_with(offset, count, |at, count| {
+            self.second.piece_to_send(at, count)
+        })
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {

@@ -8,59 +8,87 @@ use std::sync::Arc;
 
 use electrode_redis_machine::{Spools, Workers};
 use electrode_store::Spool;
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+
+/// A snapshot's file leaves so many more bytes free. That is above the margin at which a log refuses writes.
+const LOG_MARGIN: u64 = 256 << 20;
 
 /// The state directory.
 #[derive(Debug)]
 pub(super) struct InStateDir(pub(super) PathBuf);
 
 impl InStateDir {
-    /// A file, if the disk has so many free bytes.
-    fn file(&self, free: u64) -> io::Result<Arc<dyn Spool>> {
+    fn ensure_free(&self, bytes: u64) -> io::Result<()> {
         let space = nix::sys::statvfs::statvfs(&self.0)?;
-        if space
-            .blocks_available()
-            .saturating_mul(space.fragment_size())
-            < free
-        {
-            let text = format!("less than {} MiB are free", free.div_ceil(1 << 20));
-            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        let missing = bytes.saturating_sub(
+            space
+                .blocks_available()
+                .saturating_mul(space.fragment_size()),
+        );
+        match missing.div_ceil(1 << 20) {
+            0 => Ok(()),
+            mib => Err(io::Error::other(format!(
+                "it needs {mib} MiB more of free space"
+            ))),
         }
-        Ok(Arc::new(Unnamed(Some(tempfile::tempfile_in(&self.0)?))))
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<File> {
+        if statfs(&self.0)?.filesystem_type() == TMPFS_MAGIC {
+            return Err(io::Error::other("a tmpfs is in memory too"));
+        }
+        // The next checkpoint, or the state that is saved at a stop, needs as much.
+        let spare = bytes + LOG_MARGIN;
+        self.ensure_free(bytes + spare)?;
+        let file = tempfile::tempfile_in(&self.0)?;
+        // Other shards may do this at the same time, and count the same free space.
+        match fallocate(&file, FallocateFlags::empty(), 0, bytes.cast_signed()) {
+            Ok(()) | Err(Errno::EOPNOTSUPP) => self.ensure_free(spare).map(|()| file),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
 impl Spools for InStateDir {
     fn open(&self, bytes: u64) -> Option<Arc<dyn Spool>> {
         // In disk mode the checkpoint is written from it.
-        let file = self.file(2 * bytes).inspect_err(|error| {
+        let file = (self.ensure_free(2 * bytes)).and_then(|()| tempfile::tempfile_in(&self.0));
+        let file = file.inspect_err(|error| {
             tracing::warn!(
                 "{} has no room for twice the data that the memory limit allows ({error}), so this replica fetches it into memory, and may exceed its limit",
                 self.0.display()
             );
         });
-        file.ok()
+        Some(Unnamed::spool(file.ok()?, true))
     }
 
     fn open_on_disk(&self, bytes: u64) -> io::Result<Arc<dyn Spool>> {
-        let file = match statfs(&self.0) {
-            Ok(it) if it.filesystem_type() == TMPFS_MAGIC => {
-                Err(io::Error::other("a tmpfs is in memory too"))
-            }
-            // The next checkpoint, or the state that is saved at a stop, needs as much.
-            _ => self.file(2 * bytes),
-        };
-        file.map_err(|error| io::Error::other(format!("{}: {error}", self.0.display())))
+        let named = |error| io::Error::other(format!("{}: {error}", self.0.display()));
+        Ok(Unnamed::spool(self.allocate(bytes).map_err(named)?, false))
     }
 }
 
-/// It has its file until it is dropped.
 #[derive(Debug)]
-struct Unnamed(Option<File>);
+struct Unnamed {
+    /// It is there until this is dropped.
+    file: Option<File>,
+    /// The event loop stands still until a whole fetched state is read.
+    feeds_watchdog: bool,
+}
 
 impl Unnamed {
+    fn spool(file: File, feeds_watchdog: bool) -> Arc<dyn Spool> {
+        let file = Some(file);
+        Arc::new(Unnamed {
+            file,
+            feeds_watchdog,
+        })
+    }
+
     fn file(&self) -> &File {
-        self.0.as_ref().expect("it isn't dropped")
+        self.file.as_ref().expect("it isn't dropped")
     }
 }
 
@@ -70,8 +98,9 @@ impl Spool for Unnamed {
     }
 
     fn read_at(&self, offset: u64, count: usize) -> io::Result<Vec<u8>> {
-        // The event loop stands still until a whole fetched state is read.
-        electrode_replica::feed_watchdog();
+        if self.feeds_watchdog {
+            electrode_replica::feed_watchdog();
+        }
         let mut bytes = vec![0; count];
         self.file().read_exact_at(&mut bytes, offset)?;
         Ok(bytes)
@@ -85,7 +114,7 @@ impl Spool for Unnamed {
 impl Drop for Unnamed {
     /// Closing it frees its blocks, which may take seconds.
     fn drop(&mut self) {
-        let file = self.0.take();
+        let file = self.file.take();
         Workers::Threads.start(0, move || drop(file));
     }
 }

@@ -122,6 +122,13 @@ impl Pieces for Kv {
         piece.map_or_else(Vec::new, Piece::into_bytes)
     }
 
+    fn piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        match &self.arriving.spooled {
+            Some(spooled) => spooled.piece_to_send(offset, count),
+            None => Some(self.piece(offset, count)),
+        }
+    }
+
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         if let Some(spooled) = &mut self.arriving.spooled {
             spooled.write(piece)?;

@@ -27,6 +27,10 @@ pub trait Spool: Debug + Send + Sync {
     /// # Errors
     /// As the file system says.
     fn read_at(&self, offset: u64, count: usize) -> io::Result<Vec<u8>>;
+    /// The same for [`Pieces::piece_to_send`](electrode_vr::Pieces::piece_to_send). An error gives `None`.
+    fn read_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        self.read_at(offset, count).ok()
+    }
     /// Waits until the disk has what was written.
     ///
     /// # Errors
@@ -76,11 +80,22 @@ impl Spooled {
         )
     }
 
-    /// # Panics
-    /// If the file can't be read. The state in memory is gone by then, so the replica has to start again.
-    pub(super) fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+    /// The part of a range that exists.
+    fn clamp(&self, offset: u64, count: usize) -> (u64, usize) {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let piece = self.file.read_at(offset.min(self.length), count.min(left));
+        (offset.min(self.length), count.min(left))
+    }
+
+    pub(super) fn piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>> {
+        let (offset, count) = self.clamp(offset, count);
+        self.file.read_to_send(offset, count)
+    }
+
+    /// # Panics
+    /// If the file can't be read. The state or its checkpoint has no other source, so the replica has to start again.
+    pub(super) fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        let (offset, count) = self.clamp(offset, count);
+        let piece = self.file.read_at(offset, count);
         piece.unwrap_or_else(|error| panic!("reading a snapshot from the state directory: {error}"))
     }
 }

@@ -60,8 +60,10 @@ impl<S: StateMachine> Replica<S> {
                 offset,
                 count,
             }) => {
-                let reply = self.read_piece(reader, offset, count);
-                return self.reply_group(asker, reply);
+                if let Some(reply) = self.read_piece(reader, offset, count) {
+                    self.reply_group(asker, reply);
+                }
+                return;
             }
             Some(Wish::Log {
                 reader,

@@ -108,24 +108,24 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The piece of the reader's checkpoint, and of the log after it, that begins at this byte. A
-    /// request for the offset `u64::MAX` says that the reader is done.
+    /// request for the offset `u64::MAX` says that the reader is done. `None`: the reader has to ask again.
     pub(in crate::replica) fn read_piece(
         &mut self,
         name: Nonce,
         offset: u64,
         count: u32,
-    ) -> GroupReply {
+    ) -> Option<GroupReply> {
         let reader = self.reader.as_mut().filter(|reader| reader.name == name);
         let Some(reader) = reader else {
             let why = "this replica doesn't keep that checkpoint any more";
-            return GroupReply::Refused(why.into());
+            return Some(GroupReply::Refused(why.into()));
         };
         reader.asked = self.now;
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let count = count.min(self.config.limits.chunk_bytes);
         let content = &reader.checkpoint.content;
         let mut piece = match offset < content.length() {
-            true => content.piece(offset, count),
+            true => content.piece_to_send(offset, count)?,
             false => Vec::new(),
         };
         let from = offset.saturating_sub(content.length());
@@ -137,7 +137,7 @@ impl<S: StateMachine> Replica<S> {
         if offset == u64::MAX {
             self.reader = None;
         }
-        GroupReply::Piece(piece)
+        Some(GroupReply::Piece(piece))
     }
 
     pub(in crate::replica) fn forget_silent_reader(&mut self) {

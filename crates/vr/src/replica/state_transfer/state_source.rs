@@ -325,13 +325,13 @@ impl<S: StateMachine> Replica<S> {
         self.peers[to.index()].follower.fetches_checkpoint(self.now);
         self.pace_checkpoint(to, checkpoint.op, (offset, checkpoint.length()));
         let piece = if kept(Rule::PieceOfTheAskedOp) {
-            checkpoint.content.piece(offset, bytes)
+            checkpoint.content.piece_to_send(offset, bytes)
         } else {
-            self.checkpoint_of_now().content.piece(offset, bytes)
+            Some(self.checkpoint_of_now().content.piece(offset, bytes))
         };
-        if piece.is_empty() {
+        let Some(piece) = piece.filter(|piece| !piece.is_empty()) else {
             return;
-        }
+        };
         let chunk = CheckpointChunk {
             view,
             nonce,
