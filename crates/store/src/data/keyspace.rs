@@ -8,6 +8,7 @@ mod expiry;
 mod fields;
 
 mod key;
+mod markers;
 mod names;
 mod savepoint;
 mod slots;
@@ -464,10 +465,21 @@ impl Keyspace {
     /// Adds an entry to a database as it is; false if there is one with the same key.
     pub(crate) fn add(&mut self, db: u8, entry: Entry<'_>) -> bool {
         let place = self.databases.get(db).place(&entry.key.whole());
+        if self.databases.get(db).entries().is_empty() {
+            self.databases.markers_mut(db).begin_loading();
+        }
         if place.is_err() {
             self.databases.put(db, &place, self.bulk, entry, |_| {});
         }
         place.is_err()
+    }
+
+    /// All entries of a snapshot were added. Without this, the first command that needs the index for SCAN completes it.
+    pub(crate) fn end_loading(&mut self) {
+        let numbers: Vec<_> = self.databases().map(|(db, _)| db).collect();
+        for db in numbers {
+            self.databases.markers_mut(db).sort();
+        }
     }
 
     /// Sets the number of changes and the time.

@@ -461,8 +461,29 @@ impl<T: Row> Tree<T> {
 
     /// A tree of rows that are in order.
     pub(crate) fn of<'a>(rows: impl Iterator<Item = T::View<'a>>) -> Tree<T> {
-        let mut tree = Tree::default();
-        rows.for_each(|row| tree.insert(&tree.place(tree.count), row));
+        Tree::written(rows.map(|row| move |out: &mut Writer| T::write(row, out)))
+    }
+
+    /// The same for rows that write themselves as [`Row::write`] does. It fills a leaf at a time.
+    pub(crate) fn written(
+        rows: impl Iterator<Item: FnOnce(&mut Writer) -> Option<T::Spill>>,
+    ) -> Tree<T> {
+        let (mut tree, mut rows) = (Tree::default(), rows.peekable());
+        while rows.peek().is_some() {
+            tree.change(&tree.place(tree.count), |leaf, _| {
+                let mut all = Growth { rows: 0, bytes: 0 };
+                for row in rows.by_ref() {
+                    let mut out = Writer::new(T::LONGEST);
+                    let spill = row(&mut out);
+                    all.bytes += leaf.insert(leaf.len(), None, &mut out, spill).bytes;
+                    all.rows += 1;
+                    if leaf.is_overfull() {
+                        break;
+                    }
+                }
+                all
+            });
+        }
         tree
     }
 

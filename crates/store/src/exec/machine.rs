@@ -260,6 +260,7 @@ impl StateMachine for Kv {
             return Err(RestoreError("the last entry is cut off".into()));
         }
         let mut snapshot = self.make_way_for(snapshot);
+        snapshot.space.end_loading();
         (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();

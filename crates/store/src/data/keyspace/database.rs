@@ -2,6 +2,7 @@
 
 use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
 use super::key::Key;
+use super::markers::Markers;
 use super::names::{Index, Names};
 use crate::data::clocks::Clocks;
 use crate::data::defrag::{Pass, Relocate};
@@ -101,6 +102,10 @@ impl Database {
             index: &self.names,
             entries: &self.entries,
         }
+    }
+
+    pub(super) fn markers_mut(&mut self) -> &mut Markers {
+        self.names.markers_mut()
     }
 
     /// A database without keys, whose names will have the same order.

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use super::INTERNAL;
 use super::database::{Database, forget_version};
 use super::entry::{BulkAfter, Entry, OwnedEntry};
+use super::markers::Markers;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::tree::TreePath;
 use crate::data::value::{Hash, Kind as _, ShortBytes, ValueRef};
@@ -85,6 +86,10 @@ impl Databases {
     #[inline(never)]
     fn other_mut(&mut self, db: u8) -> &mut Database {
         &mut Arc::make_mut(self.others.get_or_insert_default())[usize::from(db) - 1]
+    }
+
+    pub(super) fn markers_mut(&mut self, db: u8) -> &mut Markers {
+        self.get_mut(db).markers_mut()
     }
 
     /// Those that have keys.

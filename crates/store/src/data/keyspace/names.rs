@@ -10,22 +10,17 @@ use smallvec::SmallVec;
 
 use super::entry::{Entry, EntryRow};
 use super::key::{Key, WholeKey};
+use super::markers::{ID, Id, Markers};
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::element::{Element, IN_LEAF, Writer, little_endian};
+use crate::data::element::{Element, little_endian};
 use crate::data::numbered::{ByName, ByNumber};
-use crate::data::tree::{Raw, Row, SortKey, TOGETHER, Together, Tree, TreePath, shortest_above};
-use crate::data::value::{Bytes, hash_of};
+use crate::data::tree::{SortKey, TOGETHER, Tree, TreePath, shortest_above};
+use crate::data::value::hash_of;
 use crate::slot::{SLOTS, slot_of};
 
 /// A section with more keys is split, and one with fewer is joined with the one before.
 const MOST: usize = 96;
 const LEAST: usize = 12;
-
-/// The bytes of a marker's hash and tag, and those of its section's ID.
-const NUMBER: usize = 5;
-const ID: usize = 3;
-
-type Id = [u8; ID];
 
 /// With so many sections no more are split, so a free ID is found quickly. That takes about a billion keys.
 const MOST_SECTIONS: usize = 7 << (8 * ID - 3);
@@ -42,43 +37,6 @@ pub(crate) fn first_of_slot(slot: u16) -> u64 {
 #[inline]
 fn lowest_for(hash: u64) -> u64 {
     hash >> 32 << u8::BITS
-}
-
-/// The markers with one hash and tag: those as a number, and the ID of each key's section. Mostly there is one.
-#[derive(Clone, Debug)]
-struct Markers;
-
-impl Row for Markers {
-    type View<'a> = (u64, &'a [Id]);
-    type Spill = Bytes;
-    const MOST_ROWS: usize = 120;
-
-    #[inline]
-    fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {
-        let ids = raw.spill.map_or(&raw.bytes[NUMBER..], |ids| ids);
-        (Markers::number(raw), ids.as_chunks().0)
-    }
-
-    #[inline]
-    fn write((number, ids): Self::View<'_>, out: &mut Writer) -> Option<Bytes> {
-        out.little_endian(number, NUMBER);
-        if ids.len() * ID > IN_LEAF {
-            return Some(ids.as_flattened().into());
-        }
-        ids.iter().for_each(|id| out.put(id));
-        None
-    }
-
-    /// Each key counts as one byte, so the tree finds a key by its position.
-    #[inline]
-    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
-        Markers::read(raw).1.len() as u64
-    }
-
-    #[inline(always)]
-    fn number(raw: Raw<'_, Bytes>) -> u64 {
-        little_endian(&raw.bytes[..NUMBER])
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -105,7 +63,7 @@ impl Section {
 /// The index. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    markers: Tree<Markers>,
+    markers: Markers,
     /// By their starts. Each has the keys from there up to the next one's start.
     sections: Tree<ByName>,
     /// Those starts by ID.
@@ -137,7 +95,7 @@ impl Index {
 
     /// Puts the keys in the order of their slots, or in the usual one.
     pub(super) fn reorder(&mut self, by_slots: bool, entries: &Tree<EntryRow>) {
-        (self.markers, self.by_slots) = (Tree::default(), by_slots);
+        (self.markers, self.by_slots) = (Markers::default(), by_slots);
         let mut keys = entries.iter().map(|entry| entry.key);
         for section in self
             .sections
@@ -149,54 +107,36 @@ impl Index {
         }
     }
 
-    /// Loads into the processor's cache what it takes to add up to [`TOGETHER`] keys, or to remove them.
-    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], are_ascending: bool) {
-        let markers: Together<_> = keys.iter().map(|key| self.marker_of(key.bytes)).collect();
-        self.markers.prefetch_leaves(&markers);
-        if !are_ascending {
-            self.sections.prefetch_leaves(keys);
-        }
+    pub(super) fn markers_mut(&mut self) -> &mut Markers {
+        &mut self.markers
     }
 
-    /// Takes a marker out of a section, puts it into one, or both.
-    fn mark(&mut self, marker: SortKey<'_>, old: Option<Id>, new: Option<Id>) {
-        const MARKED: &str = "every key has a marker";
-        let place = match self.markers.find(marker) {
-            Ok(place) => place,
-            Err(place) => {
-                assert!(old.is_none(), "{MARKED}");
-                return self.markers.insert(&place, (marker.number, new.as_slice()));
-            }
-        };
-        match (self.markers.item(&place).1, new) {
-            ([only], None) if old == Some(*only) => drop(self.markers.remove(&place)),
-            ([only], Some(new)) if old == Some(*only) => {
-                self.markers.replace(&place, (marker.number, &[new]))
-            }
-            (ids, _) => {
-                let mut ids = ids.to_vec();
-                if let Some(old) = old {
-                    ids.remove(ids.binary_search(&old).expect(MARKED));
-                }
-                if let Some(new) = new {
-                    ids.insert(ids.partition_point(|id| *id < new), new);
-                }
-                self.markers.replace(&place, (marker.number, &ids));
-            }
+    /// Loads into the processor's cache what it takes to add up to [`TOGETHER`] keys, or to remove them.
+    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], are_ascending: bool) {
+        (self.markers).prefetch(keys.iter().map(|key| self.marker_of(key.bytes)));
+        if !are_ascending {
+            self.sections.prefetch_leaves(keys);
         }
     }
 
     fn mark_all(&mut self, keys: &mut dyn Iterator<Item = Key<'_>>, old: Option<Id>, new: Id) {
         let markers: Vec<_> = keys.map(|key| self.marker_of(&key.whole())).collect();
         for markers in markers.chunks(TOGETHER) {
-            self.markers.prefetch_leaves(markers);
+            self.markers.prefetch(markers.iter().copied());
             markers
                 .iter()
-                .for_each(|marker| self.mark(*marker, old, Some(new)));
+                .for_each(|marker| self.markers.mark(*marker, old, Some(new)));
         }
     }
 
     fn section_of(&self, key: &[u8]) -> (TreePath, Section) {
+        if self.markers.is_loading() {
+            let last = self.sections.place(self.sections.len() - 1);
+            let (number, start) = self.sections.item(&last);
+            if *start <= *key {
+                return (last, Section::of(number));
+            }
+        }
         let place = self
             .sections
             .floor(SortKey::of(key))
@@ -279,7 +219,8 @@ impl Index {
             );
         }
         let (place, mut section) = self.section_of(key);
-        self.mark(self.marker_of(key), None, Some(section.id));
+        self.markers
+            .mark(self.marker_of(key), None, Some(section.id));
         section.count += 1;
         self.grow(&place, section, key, entries);
     }
@@ -287,7 +228,8 @@ impl Index {
     /// Removes a key that the entries have just lost.
     pub(super) fn remove(&mut self, key: &[u8], entries: &Tree<EntryRow>) {
         let (place, mut section) = self.section_of(key);
-        self.mark(self.marker_of(key), Some(section.id), None);
+        self.markers
+            .mark(self.marker_of(key), Some(section.id), None);
         section.count -= 1;
         if section.count >= LEAST || section.id == FIRST {
             return self.sections.set_number(&place, section.number());
@@ -332,6 +274,7 @@ impl<'a> Names<'a> {
     fn place_for(self, hash: u64) -> TreePath {
         self.index
             .markers
+            .tree()
             .place_after(|number| number < lowest_for(hash))
     }
 
@@ -339,12 +282,13 @@ impl<'a> Names<'a> {
     pub(super) fn count_before(self, slot: u16) -> usize {
         self.index
             .markers
+            .tree()
             .offset(&self.place_for(first_of_slot(slot))) as usize
     }
 
     /// The key at a position.
     pub(crate) fn get(self, position: usize) -> Option<WholeKey<'a>> {
-        let markers = &self.index.markers;
+        let markers = self.index.markers.tree();
         let hash = markers.range_from_byte(position as u64).0.next()?.0 >> u8::BITS << 32;
         self.starting_at(hash)
             .nth(position - markers.offset(&self.place_for(hash)) as usize)
@@ -357,7 +301,12 @@ impl<'a> Names<'a> {
 
     /// The same as entries.
     pub(crate) fn entries_from(self, start: u64) -> impl Iterator<Item = Entry<'a>> {
-        let mut markers = self.index.markers.range(&self.place_for(start)).peekable();
+        let mut markers = self
+            .index
+            .markers
+            .tree()
+            .range(&self.place_for(start))
+            .peekable();
         // Only the keys tell the order of markers with the same half of a hash.
         let groups = std::iter::from_fn(move || {
             let (half, mut keys) = (markers.peek()?.0 >> u8::BITS, SmallVec::<[_; 1]>::new());
@@ -437,6 +386,10 @@ mod tests {
             if round == 3 {
                 database.reorder(true);
             }
+            // The next keys come as those of a snapshot do, but not in order.
+            if database.entries().is_empty() {
+                database.markers_mut().begin_loading();
+            }
             for key in &keys {
                 match (database.place(key), random.next() % 100 < percent) {
                     (Err(place), true) => {
@@ -474,14 +427,5 @@ mod tests {
             assert!(names.get(model.len()).is_none());
             assert!(names.index.sections.len() <= 2 + model.len() / LEAST);
         }
-    }
-
-    #[test]
-    fn any_number_of_keys_can_share_a_marker() {
-        let (mut index, marker) = (Index::default(), SortKey::new(7, &[]));
-        (0..200).for_each(|number| index.mark(marker, None, Some([number % 9; ID])));
-        assert_eq!((index.markers.len(), index.markers.bytes()), (1, 200));
-        (0..200).for_each(|number| index.mark(marker, Some([number % 9; ID]), None));
-        assert!(index.markers.is_empty());
     }
 }

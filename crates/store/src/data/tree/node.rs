@@ -216,7 +216,8 @@ impl<T: Row> Node<T> {
             Node::Leaf(leaf) => {
                 let growth = change(leaf, row);
                 if leaf.is_overfull() {
-                    *right = Some(split(leaf, row, edges));
+                    let last = row + (growth.rows - 1).max(0).cast_unsigned();
+                    *right = Some(split(leaf, last, edges));
                 }
                 return growth;
             }

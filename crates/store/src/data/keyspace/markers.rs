@@ -1,0 +1,248 @@
+//! The markers of [the index for SCAN](super::names), in the order of their numbers.
+//!
+//! A snapshot has its keys in another order. So while one is loaded, the markers go into a list, and are sorted once.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use smallvec::SmallVec;
+
+use crate::data::defrag::{Pass, Relocate};
+use crate::data::element::{IN_LEAF, Writer, little_endian};
+use crate::data::tree::{Raw, Row, SortKey, Together, Tree};
+use crate::data::value::Bytes;
+
+/// The bytes of a marker's hash and tag, and those of its section's ID.
+const NUMBER: usize = 5;
+pub(super) const ID: usize = 3;
+
+pub(super) type Id = [u8; ID];
+
+/// Sorting so many takes about two seconds, far less than the watchdog allows. Later ones are inserted one by one.
+const MOST_UNSORTED: usize = if cfg!(test) { 3000 } else { 1 << 24 };
+
+/// The markers with one hash and tag: those as a number, and the ID of each key's section. Mostly there is one.
+#[derive(Clone, Debug)]
+pub(super) struct MarkerRow;
+
+impl Row for MarkerRow {
+    type View<'a> = (u64, &'a [Id]);
+    type Spill = Bytes;
+    const MOST_ROWS: usize = 120;
+
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {
+        let ids = raw.spill.map_or(&raw.bytes[NUMBER..], |ids| ids);
+        (MarkerRow::number(raw), ids.as_chunks().0)
+    }
+
+    #[inline]
+    fn write((number, ids): Self::View<'_>, out: &mut Writer) -> Option<Bytes> {
+        out.little_endian(number, NUMBER);
+        if ids.len() * ID > IN_LEAF {
+            return Some(ids.as_flattened().into());
+        }
+        ids.iter().for_each(|id| out.put(id));
+        None
+    }
+
+    /// Each key counts as one byte, so the tree finds a key by its position.
+    #[inline]
+    fn bytes(raw: Raw<'_, Bytes>) -> u64 {
+        MarkerRow::read(raw).1.len() as u64
+    }
+
+    #[inline(always)]
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        little_endian(&raw.bytes[..NUMBER])
+    }
+}
+
+/// A marker as one number, which sorts as the tree's rows and their IDs do.
+fn pack(number: u64, [a, b, c]: Id) -> u64 {
+    number << (8 * ID) | u64::from(u32::from_be_bytes([0, a, b, c]))
+}
+
+/// The markers of a snapshot that is being loaded. Their first reader sorts them, for all clones.
+#[derive(Debug, Default)]
+struct Unsorted {
+    list: Mutex<Vec<u64>>,
+    tree: OnceLock<Tree<MarkerRow>>,
+}
+
+impl Unsorted {
+    #[cold]
+    fn tree(&self) -> &Tree<MarkerRow> {
+        self.tree.get_or_init(|| {
+            let mut list =
+                std::mem::take(&mut *self.list.lock().unwrap_or_else(PoisonError::into_inner));
+            list.sort_unstable();
+            let rows = list.chunk_by(|one, other| one >> (8 * ID) == other >> (8 * ID));
+            Tree::written(rows.map(|same| {
+                |out: &mut Writer| {
+                    let id =
+                        |packed: &u64| *packed.to_be_bytes().last_chunk().expect("it has 8 bytes");
+                    let ids: SmallVec<[Id; 4]> = same.iter().map(id).collect();
+                    MarkerRow::write((same[0] >> (8 * ID), &ids), out)
+                }
+            }))
+        })
+    }
+}
+
+/// Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Markers {
+    /// It is empty while they are unsorted.
+    tree: Tree<MarkerRow>,
+    unsorted: Option<Arc<Unsorted>>,
+}
+
+impl Relocate for Markers {
+    fn relocate(&mut self, pass: &mut Pass) {
+        self.sort().relocate(pass);
+    }
+}
+
+impl Markers {
+    /// Many markers are about to be added, and there are none yet.
+    pub(super) fn begin_loading(&mut self) {
+        if self.sort().is_empty() {
+            self.unsorted = Some(Arc::default());
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_loading(&self) -> bool {
+        self.unsorted.is_some()
+    }
+
+    #[inline]
+    pub(super) fn tree(&self) -> &Tree<MarkerRow> {
+        self.unsorted.as_deref().map_or(&self.tree, Unsorted::tree)
+    }
+
+    /// Ends the loading.
+    #[inline]
+    pub(super) fn sort(&mut self) -> &mut Tree<MarkerRow> {
+        if let Some(unsorted) = self.unsorted.take() {
+            self.tree = unsorted.tree().clone();
+        }
+        &mut self.tree
+    }
+
+    /// Loads the leaves of up to [`TOGETHER`](crate::data::tree::TOGETHER) markers into the processor's cache.
+    pub(super) fn prefetch(&self, markers: impl Iterator<Item = SortKey<'static>>) {
+        if !self.tree.is_cached() {
+            self.tree.prefetch_leaves(&markers.collect::<Together<_>>());
+        }
+    }
+
+    /// Adds a marker to the list, or moves the last one. Returns whether that was possible.
+    #[inline]
+    fn mark_unsorted(&mut self, number: u64, old: Option<Id>, new: Option<Id>) -> bool {
+        let own = self.unsorted.as_mut().and_then(Arc::get_mut);
+        let (Some(own), Some(new)) = (own.filter(|it| it.tree.get().is_none()), new) else {
+            return false;
+        };
+        let list = own.list.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let fits = match old {
+            None => list.len() < MOST_UNSORTED,
+            Some(old) => list.pop_if(|last| *last == pack(number, old)).is_some(),
+        };
+        list.extend(fits.then(|| pack(number, new)));
+        fits
+    }
+
+    /// Takes a marker out of a section, puts it into one, or both.
+    pub(super) fn mark(&mut self, marker: SortKey<'_>, old: Option<Id>, new: Option<Id>) {
+        const MARKED: &str = "every key has a marker";
+        if self.mark_unsorted(marker.number, old, new) {
+            return;
+        }
+        let tree = self.sort();
+        let place = match tree.find(marker) {
+            Ok(place) => place,
+            Err(place) => {
+                assert!(old.is_none(), "{MARKED}");
+                return tree.insert(&place, (marker.number, new.as_slice()));
+            }
+        };
+        match (tree.item(&place).1, new) {
+            ([only], None) if old == Some(*only) => drop(tree.remove(&place)),
+            ([only], Some(new)) if old == Some(*only) => {
+                tree.replace(&place, (marker.number, &[new]))
+            }
+            (ids, _) => {
+                let mut ids = ids.to_vec();
+                if let Some(old) = old {
+                    ids.remove(ids.binary_search(&old).expect(MARKED));
+                }
+                if let Some(new) = new {
+                    ids.insert(ids.partition_point(|id| *id < new), new);
+                }
+                tree.replace(&place, (marker.number, &ids));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn any_number_of_keys_can_share_a_marker() {
+        let (mut markers, marker) = (Markers::default(), SortKey::new(7, &[]));
+        (0..200).for_each(|number| markers.mark(marker, None, Some([number % 9; ID])));
+        assert_eq!((markers.tree().len(), markers.tree().bytes()), (1, 200));
+        (0..200).for_each(|number| markers.mark(marker, Some([number % 9; ID]), None));
+        assert!(markers.tree().is_empty());
+    }
+
+    #[test]
+    fn loaded_markers_equal_inserted_ones_whatever_ends_the_loading() {
+        let same = |one: &Markers, other: &Markers| {
+            one.tree().iter().eq(other.tree().iter()) && one.tree().bytes() == other.tree().bytes()
+        };
+        for seed in 0..120 {
+            let mut random = SplitMix64(seed);
+            let count = [0, 1, 120, 121, 2000, 3 * MOST_UNSORTED as u64][seed as usize % 6];
+            let (numbers, end) = (
+                [3, 500, 1 << 40][seed as usize / 6 % 3],
+                random.next() % (2 * count + 1),
+            );
+            let (mut loaded, mut inserted, mut known) =
+                (Markers::default(), Markers::default(), Vec::new());
+            let mut clones = None;
+            loaded.begin_loading();
+            for at in 0..count {
+                let marker = SortKey::new(random.next() % numbers, &[]);
+                let [id, other] =
+                    [(); 2].map(|()| *random.next().to_le_bytes().first_chunk().unwrap());
+                let mut changes = vec![(marker, None, Some(id))];
+                let is_moved = at % 50 == 0;
+                changes.extend(is_moved.then_some((marker, Some(id), Some(other))));
+                known.push((marker, if is_moved { other } else { id }));
+                match (at == end).then(|| random.next() % 4) {
+                    Some(0) => assert!(same(&loaded, &inserted), "{seed}"),
+                    Some(1) => clones = Some((loaded.clone(), inserted.clone())),
+                    Some(2) => changes.push((known[0].0, Some(known[0].1), None)),
+                    Some(_) => changes.push((known[0].0, Some(known[0].1), Some(other))),
+                    None => {}
+                }
+                for (marker, old, new) in changes {
+                    loaded.mark(marker, old, new);
+                    inserted.mark(marker, old, new);
+                }
+            }
+            assert!(loaded.is_loading() || end < count || count > MOST_UNSORTED as u64);
+            assert!(same(&loaded, &inserted), "{seed}");
+            assert!(
+                clones.is_none_or(|(one, other)| same(&one, &other)),
+                "{seed}"
+            );
+        }
+    }
+}
