@@ -1,6 +1,7 @@
 //! Clients make everything grow that they can, at a full store. Each replica has a cgroup of 1.25 times its memory limit.
 
 use std::io::{Read as _, Write as _};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -219,6 +220,27 @@ fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends()
 
 #[test]
 fn a_slow_recovery_takes_no_replica_beyond_its_memory_limit() {
+    recover_slowly(|_| {});
+}
+
+#[test]
+fn a_recovery_starts_again_when_its_snapshot_on_the_disk_is_unreadable() {
+    recover_slowly(|file| drop(std::fs::File::create(file).unwrap()));
+}
+
+/// The file of a replica that has finished moving a snapshot, and still sends it.
+fn moved_snapshot(group: &Group, index: usize) -> Option<PathBuf> {
+    let unnamed = format!("{}/#", group.state_dir(index).display());
+    let is_unnamed = |file: &PathBuf| {
+        std::fs::read_link(file).is_ok_and(|it| it.to_string_lossy().starts_with(&unnamed))
+    };
+    let files = std::fs::read_dir(format!("/proc/{}/fd", group.pid(index)?)).ok()?;
+    let file = files.flatten().map(|it| it.path()).find(is_unnamed);
+    file.filter(|_| group.log_tail(index, 1000).contains("moved the snapshot"))
+}
+
+/// Writes beside a slow recovery until the sender has moved its snapshot. After `then` the recovery must end.
+fn recover_slowly(then: impl FnOnce(PathBuf)) {
     let Some(mut group) = full_of_hashes() else {
         return;
     };
@@ -227,7 +249,6 @@ fn a_slow_recovery_takes_no_replica_beyond_its_memory_limit() {
     std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
     group.spawn(lost);
     let (url, is_over) = (group.addresses.url(primary), AtomicBool::new(false));
-    let has_moved = |index| group.log_tail(index, 1000).contains("moved the snapshot");
     let pid = Pid::from_raw(group.pid(lost).unwrap().cast_signed());
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&is_over);
@@ -241,11 +262,12 @@ fn a_slow_recovery_takes_no_replica_beyond_its_memory_limit() {
             }
         });
         let mut round = 0;
-        group.poll("a snapshot in a file", || {
+        let file = group.poll("a snapshot in a file", || {
             round += 1;
             set_all(&url, &[(0, round.to_string())]);
-            (0..3).any(has_moved).then_some(())
+            (0..3).find_map(|index| moved_snapshot(&group, index))
         });
+        then(file);
     });
     group.wait_ready();
     group.wait_equal();

@@ -466,6 +466,7 @@ impl Keyspace {
     pub(crate) fn add(&mut self, db: u8, entry: Entry<'_>) -> bool {
         let place = self.databases.get(db).place(&entry.key.whole());
         if self.databases.get(db).entries().is_empty() {
+            self.end_loading();
             self.databases.markers_mut(db).begin_loading();
         }
         if place.is_err() {
@@ -474,7 +475,7 @@ impl Keyspace {
         place.is_err()
     }
 
-    /// All entries of a snapshot were added. Without this, the first command that needs the index for SCAN completes it.
+    /// The databases have all their entries of a snapshot. Without this, the first command that needs the index for SCAN completes it.
     pub(crate) fn end_loading(&mut self) {
         let numbers: Vec<_> = self.databases().map(|(db, _)| db).collect();
         for db in numbers {

@@ -319,6 +319,7 @@ impl<S: StateMachine> Replica<S> {
             return self.ignore_get_state();
         };
         let question = Question::Checkpoint(checkpoint.op, offset);
+        let before = self.peers[to.index()].shown;
         let Some(bytes) = self.chunk_bytes(to, nonce, question) else {
             return self.ignore_duplicate();
         };
@@ -329,9 +330,17 @@ impl<S: StateMachine> Replica<S> {
         } else {
             Some(self.checkpoint_of_now().content.piece(offset, bytes))
         };
-        let Some(piece) = piece.filter(|piece| !piece.is_empty()) else {
+        let Some(piece) = piece else {
+            // A question without an answer is no progress. So a checkpoint that stays unreadable is dropped.
+            let before = before.filter(|before| before.question.op() == checkpoint.op);
+            if let (Some(before), Some(shown)) = (before, &mut self.peers[to.index()].shown) {
+                shown.advanced = before.advanced;
+            }
             return;
         };
+        if piece.is_empty() {
+            return;
+        }
         let chunk = CheckpointChunk {
             view,
             nonce,
