@@ -15,7 +15,7 @@ use electrode_store::{Kv, Spool};
 use electrode_vr::Pieces as _;
 
 /// A snapshot is moved when ops have waited for so long in all since it was first sent, and after a failure for so long again.
-const PATIENCE: Duration = Duration::from_millis(500);
+const MOST_WAIT: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The replica's thread waits for so long for a piece of the file. It is in the page cache when the peer asks again.
@@ -163,7 +163,7 @@ impl Snapshots {
             is_sent: AtomicBool::new(false),
         });
         self.known.retain(|(known, _)| known.strong_count() > 0);
-        self.known.push((Arc::downgrade(&movable), PATIENCE));
+        self.known.push((Arc::downgrade(&movable), MOST_WAIT));
         snapshot.read_from(movable)
     }
 
@@ -293,9 +293,9 @@ mod tests {
             assert!(snapshot.piece(0, usize::MAX) == bytes);
             assert_eq!(replica.wait(RETRY), 0, "a checkpoint for the disk");
             assert!(fetch(&snapshot, 0) == bytes);
-            assert_eq!(replica.wait(PATIENCE / 2), 0);
+            assert_eq!(replica.wait(MOST_WAIT / 2), 0);
             assert!(replica.store.has_clones());
-            assert_eq!((replica.wait(PATIENCE / 2), replica.wait(RETRY)), (1, 1));
+            assert_eq!((replica.wait(MOST_WAIT / 2), replica.wait(RETRY)), (1, 1));
             assert!(!replica.store.has_clones());
 
             let end = bytes.len() - 9;
@@ -313,7 +313,7 @@ mod tests {
         let (snapshot, disk) = (replica.snapshot(300), replica.disk.clone());
         let bytes = fetch(&snapshot, 0);
         disk.is_full.store(true, Relaxed);
-        assert_eq!((replica.wait(PATIENCE), replica.wait(PATIENCE)), (1, 1));
+        assert_eq!((replica.wait(MOST_WAIT), replica.wait(MOST_WAIT)), (1, 1));
         assert!(replica.store.has_clones() && fetch(&snapshot, 0) == bytes);
         disk.is_full.store(false, Relaxed);
         assert_eq!(replica.wait(RETRY), 2);

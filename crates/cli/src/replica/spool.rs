@@ -74,7 +74,7 @@ impl Spools for InStateDir {
 struct Unnamed {
     /// It is there until this is dropped.
     file: Option<File>,
-    /// The event loop stands still until a whole fetched state is read.
+    /// The event loop is blocked until a whole fetched state is read.
     feeds_watchdog: bool,
 }
 
