@@ -38,8 +38,8 @@ struct Side {
     costs: Vec<f64>,
 }
 
-/// Runs `memtier_benchmark`, and returns the commands that it has sent and their rate.
-fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Result<(f64, f64)> {
+/// Runs `memtier_benchmark`, and returns the number of commands that it has sent.
+fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Result<f64> {
     let directory = tempfile::tempdir()?;
     let [json, log] = ["json", "log"].map(|name| directory.path().join(name));
     let (mut command, output) = (servers.on_client(MEMTIER), File::create(&log)?);
@@ -55,7 +55,7 @@ fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Resul
     if let Some((_, error)) = log.split_once("error response: ") {
         bail!("{}", error.lines().next().unwrap_or_default());
     }
-    totals(&json).with_context(|| {
+    total(&json).with_context(|| {
         format!(
             "no command was answered: {}",
             log.lines().next().unwrap_or_default()
@@ -63,17 +63,12 @@ fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Resul
     })
 }
 
-/// The file isn't always valid JSON, since it repeats the commands' arguments unquoted.
-fn totals(json: &str) -> Option<(f64, f64)> {
-    let (_, totals) = json.split_once("\"Totals\"")?;
-    let number = |name: &str| {
-        let (_, rest) = totals.split_once(&format!("\"{name}\":"))?;
-        rest.split([',', '}']).next()?.trim().parse::<f64>().ok()
-    };
-    Some((
-        number("Count").filter(|count| *count > 0.0)?,
-        number("Ops/sec")?,
-    ))
+/// The file isn't always valid JSON, since it repeats the commands' arguments unquoted. Its rate is sometimes
+/// a hundredth of the real one, so only its count is used.
+fn total(json: &str) -> Option<f64> {
+    let (_, rest) = json.split_once("\"Totals\"")?.1.split_once("\"Count\":")?;
+    let count: f64 = rest.split([',', '}']).next()?.trim().parse().ok()?;
+    (count > 0.0).then_some(count)
 }
 
 impl Side {
@@ -101,10 +96,10 @@ impl Side {
 
     fn measure(&mut self, arguments: &[String], time: Duration) -> Result<()> {
         let before = cpu_time(&[self.primary])?;
-        let (count, rate) = run_memtier(&self.servers, arguments, time)?;
+        let count = run_memtier(&self.servers, arguments, time)?;
         let nanoseconds = cpu_time(&[self.primary])? - before;
         self.costs.push(nanoseconds as f64 / 1000.0 / count);
-        self.rates.push(rate);
+        self.rates.push(count / time.as_secs_f64());
         Ok(())
     }
 }
@@ -244,7 +239,7 @@ mod tests {
     fn the_totals_are_found_behind_those_of_single_commands() {
         let json =
             "{\"Sets\":{\"Count\": 1},\"Totals\":{\n\t\"Count\": 20\n\t,\"Ops/sec\": 9.50\n}";
-        assert_eq!(totals(json), Some((20.0, 9.5)));
-        assert_eq!(totals(&json.replace("20", "0")), None);
+        assert_eq!(total(json), Some(20.0));
+        assert_eq!(total(&json.replace("20", "0")), None);
     }
 }

@@ -14,6 +14,14 @@ use super::MEMTIER;
 /// A primary and two replicas on each side.
 const COPIES: u64 = 6;
 
+/// The defaults of `memtier_benchmark`.
+const DEFAULT_KEYS: u64 = 10_000_000;
+const DEFAULT_REQUESTS: u64 = 10_000;
+const DEFAULT_THREADS: u64 = 4;
+const DEFAULT_CLIENTS: u64 = 50;
+
+const REQUESTS: [&str; 2] = ["-n", "--requests"];
+
 /// The settings that only concern Redis's files.
 const IGNORED_SETTINGS: [&str; 3] = ["save", "appendonly", "rdbcompression"];
 
@@ -31,9 +39,9 @@ struct Database {
     #[serde(default, rename = "configuration-parameters")]
     settings: BTreeMap<String, Value>,
     preload_tool: Option<Tool>,
-    /// Each is a line or a list of words.
+    /// One line, or a list in which each command is a line or a list of words.
     #[serde(default)]
-    init_commands: Vec<Value>,
+    init_commands: Value,
     init_lua: Option<String>,
     #[serde(default)]
     resources: Value,
@@ -63,17 +71,37 @@ impl Arguments {
             }
         });
         let mut arguments = Arguments(words.collect());
-        if let Some(keys) = arguments
-            .number("--key-maximum")
-            .filter(|keys| *keys > most_keys)
-        {
+        let keys = arguments.number("--key-maximum");
+        let (requests, clients) = (arguments.requests(), arguments.clients());
+        // Without that flag, the requests bound the keys that a load writes.
+        let used = keys.or(requests.map(|requests| DEFAULT_KEYS.min(requests * clients)));
+        if keys.unwrap_or(DEFAULT_KEYS) > most_keys {
             arguments.set(&["--key-maximum"], Some(most_keys.to_string()));
-            if let Some(requests) = arguments.number("-n") {
-                let scaled = (requests.saturating_mul(most_keys) / keys).max(1);
-                arguments.set(&["-n"], Some(scaled.to_string()));
-            }
+        }
+        let has_keys = keys.is_some()
+            || tool.arguments.contains("__key__")
+            || !tool.arguments.contains("--command");
+        if let Some((requests, used)) =
+            requests.zip(used.filter(|used| has_keys && *used > most_keys))
+        {
+            let scaled = requests.saturating_mul(most_keys).div_ceil(used);
+            arguments.set(&REQUESTS, Some(scaled.to_string()));
         }
         Ok(arguments)
+    }
+
+    /// Each client's requests. `None`: the keys or a time decide.
+    fn requests(&self) -> Option<u64> {
+        match self.position(&REQUESTS) {
+            Some(at) => self.0.get(at + 1)?.parse().ok(),
+            None => (self.position(&["--test-time"]).is_none()).then_some(DEFAULT_REQUESTS),
+        }
+    }
+
+    fn clients(&self) -> u64 {
+        let number = |flags: [&str; 2]| flags.into_iter().find_map(|flag| self.number(flag));
+        let threads = number(["-t", "--threads"]).unwrap_or(DEFAULT_THREADS);
+        threads * number(["-c", "--clients"]).unwrap_or(DEFAULT_CLIENTS)
     }
 
     fn position(&self, flags: &[&str]) -> Option<usize> {
@@ -135,12 +163,16 @@ impl Suite {
             return Ok(None);
         };
         let mut arguments = Arguments::of(tool, most_keys)?;
-        // The default number of requests would write each key many times.
-        let has_end = arguments
-            .position(&["-n", "--requests", "--test-time"])
-            .is_some();
-        if !has_end && arguments.position(&["--key-maximum"]).is_some() {
-            arguments.set(&["-n"], Some("allkeys".into()));
+        // Only with that pattern do the clients share "allkeys". Otherwise each would write as many.
+        if arguments.position(&["allkeys"]).is_some()
+            && arguments.position(&["P:P"]).is_none()
+            && arguments.clients() > 1
+        {
+            let keys = arguments.number("--key-maximum").unwrap_or(DEFAULT_KEYS);
+            arguments.set(
+                &REQUESTS,
+                Some(keys.div_ceil(arguments.clients()).to_string()),
+            );
         }
         if arguments.position(&["--pipeline"]).is_none() {
             arguments.set(&["--pipeline"], Some("50".into()));
@@ -155,14 +187,15 @@ impl Suite {
             Value::Number(number) => Ok(number.to_string()),
             other => bail!("a command has the word {other:?}"),
         };
-        let commands = self
-            .dbconfig
-            .init_commands
-            .iter()
-            .map(|command| match command {
-                Value::Sequence(words) => words.iter().map(word).collect(),
-                line => split(&word(line)?),
-            });
+        let commands = match &self.dbconfig.init_commands {
+            Value::Null => &[],
+            Value::Sequence(commands) => &commands[..],
+            line => std::slice::from_ref(line),
+        };
+        let commands = commands.iter().map(|command| match command {
+            Value::Sequence(words) => words.iter().map(word).collect(),
+            line => split(&word(line)?),
+        });
         let script = self.dbconfig.init_lua.iter();
         let script = script.map(|text| Ok(["eval", text, "0"].map(str::to_owned).into()));
         commands.chain(script).collect()
@@ -216,6 +249,32 @@ clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --te
         assert_eq!(
             suite.first_commands().unwrap(),
             [["SET", "a b", "1"], ["INCRBY", "n", "2"]]
+        );
+    }
+
+    #[test]
+    fn a_load_that_relies_on_the_defaults_is_scaled_too() {
+        for (given, scaled) in [
+            ("-c 5 -t 2", "-c,5,-t,2,--key-maximum,100,-n,10"),
+            ("-c 5 -t 2 -n allkeys", "-c,5,-t,2,--key-maximum,100,-n,10"),
+            (
+                "-n 900 --command PING",
+                "-n,900,--command,PING,--key-maximum,100",
+            ),
+            ("--test-time 3", "--test-time,3,--key-maximum,100"),
+        ] {
+            let suite = read(&TEXT.replace(r#"--key-maximum=1000 "-n" 500"#, given)).unwrap();
+            let arguments = suite.preload(100).unwrap().unwrap().join(",");
+            assert_eq!(arguments, format!("{scaled},--pipeline,50"));
+        }
+    }
+
+    #[test]
+    fn a_single_first_command_needs_no_list() {
+        let text = TEXT.replace(r#"['SET "a b" 1', [INCRBY, n, 2]]"#, "SET a 1");
+        assert_eq!(
+            read(&text).unwrap().first_commands().unwrap(),
+            [["SET", "a", "1"]]
         );
     }
 
