@@ -87,6 +87,13 @@ impl Answer<'_> {
             Answer::Status(text) => (2, text.len() as u64, text.as_bytes()),
             Answer::Integer(number) => (4, (number << 1 ^ number >> 63).cast_unsigned(), &[][..]),
             Answer::Bulk(text) => (7, text.len() as u64, text),
+            Answer::Array(items) => (9, items.into(), &[][..]),
+            Answer::Null => return bytes.push(0),
+            Answer::Pair => return bytes.push(13),
+            Answer::Double(number) => {
+                bytes.push(5);
+                return bytes.extend_from_slice(&number.to_le_bytes());
+            }
             _ => return *bytes = crate::pipeline::put(self, std::mem::take(bytes)),
         };
         bytes.reserve(1 + VARINT_BYTES + text.len());
@@ -164,11 +171,36 @@ impl<'a> Iterator for Answers<'a> {
                 let (bytes, rest) = rest.split_at_checked((*length).into())?;
                 (Answer::Bulk(bytes), rest)
             }
-            bytes => postcard::take_from_bytes(bytes).ok()?,
+            [0, rest @ ..] => (Answer::Null, rest),
+            [4, small @ 0..=0x7f, rest @ ..] => {
+                let number = i64::from(small >> 1) ^ -i64::from(small & 1);
+                (Answer::Integer(number), rest)
+            }
+            [5, rest @ ..] => {
+                let (number, rest) = rest.split_first_chunk()?;
+                (Answer::Double(f64::from_le_bytes(*number)), rest)
+            }
+            [9, items @ 0..=0x7f, rest @ ..] => (Answer::Array((*items).into()), rest),
+            [13, rest @ ..] => (Answer::Pair, rest),
+            bytes => take_any(bytes)?,
         };
         self.bytes = rest;
         Some(item)
     }
+}
+
+#[inline(never)]
+fn take_any(bytes: &[u8]) -> Option<(Answer<'_>, &[u8])> {
+    postcard::take_from_bytes(bytes).ok()
+}
+
+/// The integer that has the digits of this double, if it is whole and has at most 53 bits.
+#[must_use]
+#[inline]
+pub fn as_whole(number: f64) -> Option<i64> {
+    let whole = number as i64;
+    let is_exact = (whole as f64).to_bits() == number.to_bits();
+    (is_exact && whole.unsigned_abs() < 1 << f64::MANTISSA_DIGITS).then_some(whole)
 }
 
 /// The digits of a double as Redis writes them: the fewest that give the same number again, and an
@@ -176,10 +208,7 @@ impl<'a> Iterator for Answers<'a> {
 #[must_use]
 pub fn format_double(number: f64) -> String {
     // Most scores are whole or moderate, and need the search for the shortest digits once at most.
-    let whole = number as i64;
-    if (whole as f64).to_bits() == number.to_bits()
-        && whole.unsigned_abs() < 1 << f64::MANTISSA_DIGITS
-    {
+    if let Some(whole) = as_whole(number) {
         return whole.to_string();
     }
     if (1e-3..1e4).contains(&number.abs()) {
@@ -243,13 +272,23 @@ mod tests {
     }
 
     #[test]
-    fn items_are_written_as_postcard_writes_them() {
-        let numbers = [0, 1, -1, 63, 64, -65, 1 << 40, i64::MAX, i64::MIN].map(Answer::Integer);
+    fn items_are_written_and_read_as_by_postcard() {
+        let numbers =
+            [0, 1, -1, 63, 64, -64, -65, 1 << 40, i64::MAX, i64::MIN].map(Answer::Integer);
         let texts = [0, 127, 128, 20_000].map(|length| Answer::Bulk(&[9; 20_000][..length]));
-        let others = [Answer::Status("OK"), Answer::Null, Answer::Map(300)];
-        for item in numbers.iter().chain(&texts).chain(&others) {
-            let expected = postcard::to_extend(item, vec![1]).unwrap();
+        let arrays = [0, 127, 128, u32::MAX].map(Answer::Array);
+        let doubles = [0.0, -1.5, f64::INFINITY].map(Answer::Double);
+        let others = [
+            Answer::Status("OK"),
+            Answer::Null,
+            Answer::Map(300),
+            Answer::Pair,
+        ];
+        for item in [&numbers[..], &texts, &arrays, &doubles, &others].concat() {
+            let expected = postcard::to_extend(&item, vec![1]).unwrap();
             assert_eq!(item.append_to(vec![1]), expected);
+            assert!(Answers::new(&expected[1..]).eq([item]));
+            assert_eq!(Answers::new(&expected[1..expected.len() - 1]).next(), None);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Answers as bytes, in either version of the protocol.
 
-use electrode_store::answer::{Answer, format_double};
+use electrode_store::answer::{Answer, as_whole, format_double};
 
 /// The version of the protocol that a connection speaks. A client asks for the third by HELLO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,10 @@ impl Protocol {
             Answer::Error(text) => line(b'-', text, out),
             Answer::Integer(number) => head(b':', number, out),
             Answer::Double(number) if three => line(b',', &format_double(number), out),
-            Answer::Double(number) => bulk(format_double(number).as_bytes(), out),
+            Answer::Double(number) => match as_whole(number) {
+                Some(whole) => bulk(digits(whole, &mut [0; _]), out),
+                None => bulk(format_double(number).as_bytes(), out),
+            },
             Answer::Boolean(yes) if three => out.extend(if yes { b"#t\r\n" } else { b"#f\r\n" }),
             Answer::Boolean(yes) => head(b':', u8::from(yes), out),
             Answer::Bulk(bytes) => bulk(bytes, out),
@@ -68,7 +71,10 @@ impl Protocol {
     /// Appends items one after the other.
     pub fn put_all<'a>(self, items: impl IntoIterator<Item = Answer<'a>>, out: &mut Vec<u8>) {
         for item in items {
-            self.put(&item, out);
+            match item {
+                Answer::Bulk(bytes) => bulk(bytes, out),
+                item => self.put(&item, out),
+            }
         }
     }
 }
@@ -77,15 +83,12 @@ fn length(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
-    let number: i64 = number.into();
-    // Written from the end: the kind, a sign, 19 digits and the line's end fit.
-    let mut line = [b'\n'; 23];
-    let (mut at, mut rest) = (line.len() - 2, number.unsigned_abs());
-    line[at] = b'\r';
+/// A number's sign and digits, at the end of a buffer.
+fn digits(number: i64, buffer: &mut [u8; 20]) -> &[u8] {
+    let (mut at, mut rest) = (buffer.len(), number.unsigned_abs());
     loop {
         at -= 1;
-        line[at] = b'0' + (rest % 10).to_le_bytes()[0];
+        buffer[at] = b'0' + (rest % 10).to_le_bytes()[0];
         rest /= 10;
         if rest == 0 {
             break;
@@ -93,18 +96,36 @@ fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
     }
     if number < 0 {
         at -= 1;
-        line[at] = b'-';
+        buffer[at] = b'-';
     }
-    line[at - 1] = kind;
-    out.extend_from_slice(&line[at - 1..]);
+    &buffer[at..]
 }
 
+#[inline(always)]
+fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
+    // A copy of a fixed length needs no call.
+    let number = number.into();
+    let digit = |unit: i64| b'0' + (number / unit % 10).to_le_bytes()[0];
+    match number {
+        0..10 => out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+        10..100 => out.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+        _ => long_head(kind, number, out),
+    }
+}
+
+fn long_head(kind: u8, number: i64, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend_from_slice(digits(number, &mut [0; _]));
+    out.extend_from_slice(b"\r\n");
+}
+
+#[inline(always)]
 fn bulk(bytes: &[u8], out: &mut Vec<u8>) {
     // Otherwise the line's end may copy a long string again.
     out.reserve(bytes.len() + 25);
     head(b'$', length(bytes.len()), out);
-    out.extend(bytes);
-    out.extend(b"\r\n");
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// Appends what surrounds a bulk string of so many bytes, and returns their place.
@@ -147,6 +168,20 @@ mod tests {
             (Answer::Bulk(b""), "$0  "),
         ] {
             assert_eq!(both(&[item]), [expected; 2]);
+        }
+    }
+
+    #[test]
+    fn numbers_of_every_length_have_their_digits() {
+        let powers = (0..19).map(|zeros| 10_i64.pow(zeros));
+        let numbers = powers.flat_map(|power| [power - 1, power, -power]);
+        for number in numbers.chain([i64::MIN, i64::MAX]).chain(0..120) {
+            assert_eq!(both(&[Answer::Integer(number)])[0], format!(":{number} "));
+            let text = format_double(number as f64);
+            assert_eq!(
+                both(&[Answer::Double(number as f64)]),
+                [format!("${} {text} ", text.len()), format!(",{text} ")]
+            );
         }
     }
 
