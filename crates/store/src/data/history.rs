@@ -248,6 +248,7 @@ impl Relocate for History {
     fn relocate(&mut self, pass: &mut Pass) {
         pass.each(self.blocks.len(), &mut |pass, at| {
             pass.uncounted(|pass| {
+                self.blocks[at].shared.iter().for_each(Value::prefetch);
                 pass.items(&mut self.blocks[at].shared, Relocate::relocate);
                 pass.buffer(&mut self.blocks[at].records);
             });
@@ -396,6 +397,7 @@ impl History {
             return false;
         };
         self.bytes -= block.bytes();
+        block.shared.iter().for_each(Value::prefetch);
         (block.shared, block.shared_bytes) = (Vec::new(), 0);
         self.stripped += 1;
         self.stripped_bytes += block.stripped_bytes();

@@ -602,6 +602,7 @@ impl<T: Row> Relocate for Leaf<T> {
     fn relocate(&mut self, pass: &mut Pass) {
         if self.is_unique() && !self.0.head().spills.is_empty() {
             let spills = &mut self.0.parts_mut().0.spills;
+            spills.iter().for_each(T::prefetch);
             pass.items(spills, Relocate::relocate);
         }
         self.0.relocate(pass);

@@ -112,12 +112,15 @@ impl ShortBytes {
             }
             Form::Long(own) if own.slice.len() == bytes.len() => {
                 if let Some(own) = Arc::get_mut(own) {
+                    own.slice.copy_from_slice(bytes);
                     own.header = Header::new(XxHash3_64::oneshot(bytes));
-                    return own.slice.copy_from_slice(bytes);
+                    return;
                 }
             }
             _ => {}
         }
+        // A change of a reference count waits for all earlier writes, so the old string goes before the copy.
+        *self = ShortBytes::default();
         *self = bytes.into();
     }
 
@@ -205,10 +208,13 @@ impl From<&[u8]> for ShortBytes {
                 let length = u8::try_from(from.len()).expect("at most MOST");
                 Form::Here { length, bytes }
             }
-            None if from.len() >= LONG => Form::Long(Arc::from_header_and_slice(
-                Header::new(XxHash3_64::oneshot(from)),
-                from,
-            )),
+            None if from.len() >= LONG => {
+                // The copy's writes reach memory while the checksum is computed.
+                let mut long = Arc::from_header_and_slice(Header::new(0), from);
+                let own = Arc::get_mut(&mut long).expect("it is new");
+                own.header.checksum = XxHash3_64::oneshot(from);
+                Form::Long(long)
+            }
             None => Form::Elsewhere(from.into()),
         })
     }
