@@ -7,7 +7,7 @@ use crate::command::counted_keys;
 use crate::data::element::Element;
 use crate::data::footprint::OF_SET;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Kind, Set, SetRef, hash_of};
+use crate::data::value::{Kind, Set, SetRef, by_name, hash_of};
 use crate::level;
 
 family! { Set:
@@ -38,25 +38,30 @@ fn combine<'s>(
     how: Combination,
 ) -> Done<Vec<Element<'s>>> {
     let sets = keys.iter().map(|key| space.read::<Set>(key));
-    let sets = sets.collect::<Done<Vec<Option<SetRef<'_>>>>>()?;
+    let mut sets = sets.collect::<Done<Vec<Option<SetRef<'_>>>>>()?;
     let len = |set: &Option<SetRef<'_>>| set.map_or(0, SetRef::len);
     let spend = |call: &mut Call<'_>, set: Option<SetRef<'_>>, times| {
         set.map_or(Ok(()), |set| call.spend_tree(set.members(), times))
     };
     let members = |set: Option<SetRef<'s>>| set.into_iter().flat_map(|set| set.members().iter());
-    let has = |set: &Option<SetRef<'_>>, name: &[u8]| set.is_some_and(|set| set.contains(name));
     Ok(match how {
         Combination::Difference => {
             spend(call, sets[0], sets.len())?;
-            let others = &sets[1..];
-            let alone = |name: &Element<'_>| !others.iter().any(|set| has(set, name));
+            let alone = |name: &Element<'_>| {
+                let name = by_name(name);
+                !sets[1..].iter().flatten().any(|set| set.has(name))
+            };
             members(sets[0]).filter(alone).collect()
         }
         Combination::Intersection(most) => {
-            let smallest = sets.iter().min_by_key(|set| len(set)).copied().flatten();
-            spend(call, smallest, sets.len())?;
-            let shared = |name: &Element<'_>| sets.iter().all(|set| has(set, name));
-            members(smallest).filter(shared).take(most).collect()
+            // The stable sort leaves the first of the smallest in front. Small sets exclude most members.
+            sets.sort_by_key(len);
+            spend(call, sets[0], sets.len())?;
+            let shared = |name: &Element<'_>| {
+                let name = by_name(name);
+                sets[1..].iter().flatten().all(|set| set.has(name))
+            };
+            members(sets[0]).filter(shared).take(most).collect()
         }
         Combination::Union => {
             sets.iter().try_for_each(|set| spend(call, *set, 1))?;

@@ -71,8 +71,12 @@ impl Change {
 
     /// Refuses first deadlines for which the store has no room.
     fn check(self, space: &Keyspace, call: &Call<'_>, fields: &BTreeSet<&[u8]>) -> Done {
+        if !matches!(self, Change::ExpireAt(_))
+            || of_deadlines(fields.len()) <= call.headroom(space)
+        {
+            return Ok(());
+        }
         let hash = space.read::<Hash>(call.words[1])?;
-        let hash = hash.filter(|_| matches!(self, Change::ExpireAt(_)));
         let first = hash.map_or(0, |it| {
             fields
                 .iter()

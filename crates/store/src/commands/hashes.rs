@@ -7,7 +7,7 @@ use crate::answer::Answer;
 use crate::data::clocks::Clocks;
 use crate::data::element::Element;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Hash, HashRef};
+use crate::data::value::{Hash, HashRef, ValueRef};
 
 family! { Hash:
     "hdel" -3 Write(hdel) [FAST] (1 1 1) "2.0.0" "Deletes fields, and returns how many existed."
@@ -77,9 +77,8 @@ fn hmget(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let hash = space.read::<Hash>(call.words[1])?;
     let fields = &call.words[2..];
     call.items(Answer::Array, fields.len())?;
-    let mut values = fields
-        .iter()
-        .map(|field| hash?.value_at(field, space.clocks()));
+    let fields = ValueRef::prefetching(hash.map(ValueRef::Hash), fields);
+    let mut values = fields.map(|field| hash?.value_at(field, space.clocks()));
     values.try_for_each(|value| call.bulk_or_null(value))
 }
 

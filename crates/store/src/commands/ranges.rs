@@ -309,9 +309,7 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             call.words[1],
             space.estimate().of_elements(OF_SORTED, lengths),
         )?;
-        for rank in members(sorted, &ranks) {
-            part.set(&rank.member, rank.score);
-        }
+        part = Sorted::of(&members(sorted, &ranks).collect::<Vec<_>>());
     }
     let count = part.len();
     replace(space, call.words[1], part, count);

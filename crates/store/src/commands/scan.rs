@@ -169,7 +169,8 @@ impl<'a> Options<'a> {
         name_and_rest: impl Fn(V) -> (N, usize),
     ) -> Done<(u64, Vec<V>)> {
         let cursor_of = |name: N| hash(name.as_ref()) >> LEFT_OUT;
-        let (mut found, mut room, mut last) = (Vec::new(), MAX_RESULT_BYTES / 2, None);
+        let mut found = Vec::with_capacity(self.count.min(FEW));
+        let (mut room, mut last) = (MAX_RESULT_BYTES / 2, None);
         for (looked, row) in rows.enumerate() {
             let (name, rest) = name_and_rest(row);
             // Elements that the cursor can't tell apart stay together.
@@ -203,7 +204,8 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
-    let entries = space.names().entries_from(options.start());
+    // One more gives the cursor.
+    let entries = (space.names()).entries_from(options.start(), options.count + 1);
     let is_wanted = |entry: &Entry<'_>| {
         let kind = entry.value.type_name().as_bytes();
         (options.kind).is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))

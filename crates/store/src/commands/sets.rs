@@ -6,7 +6,7 @@ use crate::answer::Answer;
 use crate::data::element::Element;
 use crate::data::footprint::OF_SET;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Bytes, Set, SetRef};
+use crate::data::value::{Bytes, Set, SetRef, ValueRef};
 use crate::level;
 
 family! { Set:
@@ -74,9 +74,8 @@ fn smismember(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let set = space.read::<Set>(call.words[1])?;
     let members = &call.words[2..];
     call.items(Answer::Array, members.len())?;
-    let mut found = members
-        .iter()
-        .map(|member| set.is_some_and(|set| set.contains(member)));
+    let members = ValueRef::prefetching(set.map(ValueRef::Set), members);
+    let mut found = members.map(|member| set.is_some_and(|set| set.contains(member)));
     found.try_for_each(|found| call.flag(found))
 }
 

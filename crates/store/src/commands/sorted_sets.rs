@@ -5,7 +5,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Score, Sorted, SortedRef};
+use crate::data::value::{Score, Sorted, SortedRef, ValueRef};
 
 family! { SortedSet:
     "bzmpop" -5 Write(bzmpop) [BLOCKING] (0 0 0 |words| counted_keys(words, 2)) "7.0.0" "Removes and returns members of the first sorted set that has some, and waits for them.";
@@ -90,6 +90,10 @@ impl Options {
         Ok((options, at))
     }
 
+    fn needs_old_score(&self) -> bool {
+        self.only_new || self.only_known || self.only_higher || self.only_lower || self.adds
+    }
+
     /// The new score of a member, `None` if it stays as it is.
     fn score(&self, known: Option<Score>, given: f64) -> Done<Option<Score>> {
         let old = known.map(Score::number);
@@ -131,11 +135,13 @@ fn set_scores(
     let (mut added, mut changed, mut last) = (0, 0, None);
     space.change(call.words[1], |sorted: &mut Sorted| {
         for (given, member) in pairs {
-            let known = sorted.view().score(member);
+            let known = options
+                .needs_old_score()
+                .then(|| sorted.view().score(member));
             // Only a sum can fail, and there is only one.
-            last = options.score(known, *given)?;
+            last = options.score(known.flatten(), *given)?;
             if let Some(score) = last {
-                sorted.set(member, score);
+                let known = sorted.set(member, score);
                 added += usize::from(known.is_none());
                 changed += usize::from(known.is_some_and(|known| known != score));
             }
@@ -187,7 +193,8 @@ fn zmscore(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let sorted = space.read::<Sorted>(call.words[1])?;
     let members = &call.words[2..];
     call.items(Answer::Array, members.len())?;
-    let mut scores = members.iter().map(|member| sorted?.score(member));
+    let members = ValueRef::prefetching(sorted.map(ValueRef::Sorted), members);
+    let mut scores = members.map(|member| sorted?.score(member));
     scores.try_for_each(|score| score_or_null(call, score))
 }
 
@@ -206,7 +213,7 @@ fn rank(space: &Keyspace, call: &mut Call<'_>, reverse: bool) -> Done {
         } else {
             rank
         };
-        Some((rank, sorted.score(member)))
+        Some((rank, with_score.then(|| sorted.score(member)).flatten()))
     });
     match found {
         None if with_score => call.answer(Answer::NullArray),

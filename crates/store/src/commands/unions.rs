@@ -11,7 +11,8 @@ use crate::command::counted_keys;
 use crate::data::element::Element;
 use crate::data::footprint::OF_SORTED;
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{Score, SetRef, Sorted, SortedRef, ValueRef};
+use crate::data::tree::SortKey;
+use crate::data::value::{Rank, Score, SetRef, Sorted, SortedRef, ValueRef, by_name};
 use crate::level;
 
 family! { SortedSet:
@@ -68,11 +69,11 @@ impl<'s> Source<'s> {
         }
     }
 
-    fn score(self, member: &[u8]) -> Option<f64> {
+    fn score(self, member: SortKey<'_>) -> Option<f64> {
         match self {
             Source::Nothing => None,
-            Source::Set(set) => set.contains(member).then_some(1.0),
-            Source::Sorted(sorted) => sorted.score(member).map(Score::number),
+            Source::Set(set) => set.has(member).then_some(1.0),
+            Source::Sorted(sorted) => sorted.score_of(member).map(Score::number),
         }
     }
 
@@ -173,13 +174,13 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// The members that are found, by their scores.
+    /// The members that are found, in any order.
     fn find<'s>(
         &self,
         space: &'s Keyspace,
         call: &mut Call<'_>,
         how: Combination,
-    ) -> Done<Vec<(Score, Element<'s>)>> {
+    ) -> Done<Vec<Rank<'s>>> {
         let sources = self.keys.iter().map(|key| Source::read(space, key));
         let sources: Vec<Source<'s>> = sources.collect::<Done<_>>()?;
         let mut found: Vec<(Element<'s>, f64)> = Vec::new();
@@ -187,17 +188,22 @@ impl<'a> Query<'a> {
             Combination::Difference => {
                 sources[0].spend(call, sources.len())?;
                 let others = &sources[1..];
-                let alone = |member: &[u8]| others.iter().all(|it| it.score(member).is_none());
-                found.extend(sources[0].members().filter(|(member, _)| alone(member)));
+                let alone =
+                    |member: SortKey<'_>| others.iter().all(|it| it.score(member).is_none());
+                found.extend((sources[0].members()).filter(|(member, _)| alone(by_name(member))));
             }
             Combination::Intersection => {
-                let smallest = sources.iter().min_by_key(|source| source.len());
-                let smallest = smallest.expect("there is at least one key");
+                let smallest = sources.iter().zip(0..).min_by_key(|(it, _)| it.len());
+                let (smallest, own) = smallest.expect("there is at least one key");
                 smallest.spend(call, sources.len())?;
-                let shared = smallest.members().filter_map(|(member, _)| {
-                    let scores = sources.iter().zip(&self.weights);
-                    let mut scores =
-                        scores.map(|(it, weight)| Some(number(it.score(&member)? * weight)));
+                let shared = smallest.members().filter_map(|(member, known)| {
+                    let name = by_name(&member);
+                    let score = |at: usize| match at == own {
+                        true => Some(known),
+                        false => sources[at].score(name),
+                    };
+                    let weights = self.weights.iter().enumerate();
+                    let mut scores = weights.map(|(at, weight)| Some(number(score(at)? * weight)));
                     let first = scores.next()??;
                     let join = |left, right: Option<f64>| Some(self.aggregate.join(left, right?));
                     Some((member, scores.try_fold(first, join)?))
@@ -219,27 +225,28 @@ impl<'a> Query<'a> {
                             .or_insert(score);
                     }
                 }
-                // The order is that of the sort below.
                 found.extend(scores);
             }
         }
-        let scored = |(member, score)| (Score::new(score).expect("it is a number"), member);
-        let mut found: Vec<_> = found.into_iter().map(scored).collect();
-        found.sort_unstable();
-        Ok(found)
+        let scored = |(member, score)| Rank {
+            score: Score::new(score).expect("it is a number"),
+            member,
+        };
+        Ok(found.into_iter().map(scored).collect())
     }
 }
 
 fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let query = Query::read(space, call, 1, how)?;
-    let found = query.find(space, call, how)?;
+    let mut found = query.find(space, call, how)?;
+    found.sort_unstable();
     let container = if query.with_scores {
         Answer::Pairs
     } else {
         Answer::Array
     };
     call.items(container, found.len())?;
-    for (score, member) in found {
+    for Rank { score, member } in found {
         if query.with_scores {
             call.answer(Answer::Pair)?;
         }
@@ -253,19 +260,17 @@ fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
 
 fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     let query = Query::read(space, call, 2, how)?;
-    let found = query.find(space, call, how)?;
+    let mut found = query.find(space, call, how)?;
+    found.sort_unstable();
     call.spend(2 * found.len())?;
-    call.spend_bytes(found.iter().map(|(_, member)| member.len()).sum())?;
-    let lengths = found.iter().map(|(_, member)| member.len());
+    call.spend_bytes(found.iter().map(|rank| rank.member.len()).sum())?;
+    let lengths = found.iter().map(|rank| rank.member.len());
     call.check_replacing(
         space,
         call.words[1],
         space.estimate().of_elements(OF_SORTED, lengths),
     )?;
-    let mut sorted = Sorted::default();
-    for (score, member) in found {
-        sorted.set(&member, score);
-    }
+    let sorted = Sorted::of(&found);
     let count = sorted.len();
     replace(space, call.words[1], sorted, count);
     call.count(count)

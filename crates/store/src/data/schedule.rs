@@ -56,6 +56,9 @@ impl Schedule {
 
     /// How many names have expired by this time.
     pub(crate) fn count_passed(&self, time: Clocks) -> usize {
+        if self.first_passed(time).is_none() {
+            return 0;
+        }
         let count = |tree: &Tree<ByNumber>| {
             let place = tree.place_after(|expires| time.has_passed(expires));
             tree.position(&place)

@@ -21,7 +21,7 @@ use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
 use super::defrag::{Pass, Relocate};
-use super::tree::{Purpose, Row, Seen, SortKey, Together, prefetch, prefetch_bytes};
+use super::tree::{Purpose, Row, Seen, SortKey, TOGETHER, Together, prefetch, prefetch_bytes};
 
 use form::FormRef;
 
@@ -356,6 +356,19 @@ impl<'a> ValueRef<'a> {
         }
     }
 
+    /// These fields or members in turn. In a large collection, those that follow are loaded together.
+    pub(crate) fn prefetching<'n>(
+        value: Option<Self>,
+        names: &[&'n [u8]],
+    ) -> impl Iterator<Item = &'n [u8]> {
+        names.chunks(TOGETHER).flat_map(move |names| {
+            if let Some(value) = value.filter(|_| names.len() > 1) {
+                value.prefetch_elements(names.iter().copied(), Purpose::Read);
+            }
+            names.iter().copied()
+        })
+    }
+
     /// The digest of its content.
     #[inline]
     pub(crate) fn digest(self) -> u64 {
@@ -387,7 +400,7 @@ fn prefetch_names<'r, 'a, T: Row>(
 /// The key of a field or a member. Rows that are sorted by a hash can be scanned by a cursor that is a number, while
 /// names come and go.
 #[inline]
-fn by_name(name: &[u8]) -> SortKey<'_> {
+pub(crate) fn by_name(name: &[u8]) -> SortKey<'_> {
     SortKey::new(hash_of(name), name)
 }
 

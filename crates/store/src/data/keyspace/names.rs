@@ -6,15 +6,13 @@
 //!
 //! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
-use smallvec::SmallVec;
-
 use super::entry::{Entry, EntryRow};
 use super::key::{Key, WholeKey};
 use super::markers::{ID, Id, Markers};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, little_endian};
 use crate::data::numbered::{ByName, ByNumber};
-use crate::data::tree::{SortKey, TOGETHER, Tree, TreePath, shortest_above};
+use crate::data::tree::{SortKey, TOGETHER, Together, Tree, TreePath, shortest_above};
 use crate::data::value::hash_of;
 use crate::slot::{SLOTS, slot_of};
 
@@ -145,10 +143,8 @@ impl Index {
     }
 
     fn start_of(&self, id: Id) -> Option<&[u8]> {
-        let id = little_endian(&id);
-        let (Ok(place) | Err(place)) = self.starts.find(SortKey::new(id, &[]));
-        let (known, start) = self.starts.range(&place).next()?;
-        (known == id).then(|| start.text())
+        let (_, start) = self.starts.with_number(little_endian(&id))?;
+        Some(start.text())
     }
 
     fn open(&mut self, start: &[u8], section: Section) {
@@ -296,48 +292,77 @@ impl<'a> Names<'a> {
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = WholeKey<'a>> {
-        self.entries_from(start).map(|entry| entry.key.whole())
+        self.entries_from(start, 1).map(|entry| entry.key.whole())
     }
 
-    /// The same as entries.
-    pub(crate) fn entries_from(self, start: u64) -> impl Iterator<Item = Entry<'a>> {
-        let mut markers = self
-            .index
-            .markers
-            .tree()
-            .range(&self.place_for(start))
-            .peekable();
-        // Only the keys tell the order of markers with the same half of a hash.
-        let groups = std::iter::from_fn(move || {
-            let (half, mut keys) = (markers.peek()?.0 >> u8::BITS, SmallVec::<[_; 1]>::new());
-            while let Some((number, ids)) =
-                markers.next_if(|(number, _)| number >> u8::BITS == half)
-            {
-                for same in ids.chunk_by(Id::eq) {
-                    keys.extend(self.marked(number, same[0]).take(same.len()));
+    /// The same as entries. They are searched several at a time, first as many as are `expected`.
+    pub(crate) fn entries_from(
+        self,
+        start: u64,
+        mut expected: usize,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        let markers = self.index.markers.tree().range(&self.place_for(start));
+        let (mut markers, mut taken) = (markers.peekable(), Vec::new());
+        let batches = std::iter::from_fn(move || {
+            let count = expected.clamp(1, TOGETHER);
+            expected = if expected > count {
+                expected - count
+            } else {
+                2 * count
+            };
+            taken.clear();
+            // Only the keys tell the order of markers with the same half of a hash, so those stay together.
+            while let Some((number, ids)) = markers.next_if(|(next, _)| {
+                let is_tied = |last: &Marker| last.number >> u8::BITS == next >> u8::BITS;
+                taken.len() < count || taken.last().is_some_and(is_tied)
+            }) {
+                taken.extend(ids.chunk_by(Id::eq).map(|same| Marker {
+                    number,
+                    section: same[0],
+                    keys: same.len(),
+                }));
+            }
+            (!taken.is_empty()).then(|| self.marked(&taken))
+        });
+        let all = batches.flatten();
+        all.filter_map(move |(hash, entry)| (hash >= start).then_some(entry))
+    }
+
+    /// The entries of some markers behind their whole hashes, in order.
+    fn marked(self, markers: &[Marker]) -> Vec<(u64, Entry<'a>)> {
+        let mut found = Vec::with_capacity(markers.len());
+        for markers in markers.chunks(TOGETHER) {
+            let start = |marker: &Marker| self.index.start_of(marker.section).map(SortKey::of);
+            let starts: Option<Together<_>> = markers.iter().map(start).collect();
+            let starts = starts.expect("every marker has a section");
+            let tags = markers.iter().map(|marker| marker.number as u8);
+            let mut all = self.entries.tagged_from(&starts, tags);
+            for ((marker, start), tagged) in markers.iter().zip(&starts).zip(&mut all) {
+                let end = found.len() + marker.keys;
+                for entry in tagged {
+                    let key = entry.key.whole();
+                    let hash = self.order_of(&key);
+                    if hash >> 32 == marker.number >> u8::BITS && *key >= *start.bytes {
+                        found.push((hash, entry));
+                    }
+                    if found.len() == end {
+                        break;
+                    }
                 }
             }
-            keys.sort_unstable_by(|one: &(u64, Entry<'a>), other| {
-                (one.0.cmp(&other.0)).then_with(|| one.1.key.whole().cmp(&other.1.key.whole()))
-            });
-            Some(keys)
+        }
+        found.sort_unstable_by(|(one, first), (other, second)| {
+            (one.cmp(other)).then_with(|| first.key.whole().cmp(&second.key.whole()))
         });
-        groups
-            .flatten()
-            .filter(move |(hash, _)| *hash >= start)
-            .map(|(_, entry)| entry)
+        found
     }
+}
 
-    /// The entries with a marker's hash and tag, and their whole hashes, from the start of a section on.
-    fn marked(self, number: u64, id: Id) -> impl Iterator<Item = (u64, Entry<'a>)> {
-        let start = self.index.start_of(id).expect("every marker has a section");
-        let tagged = self.entries.tagged_from(SortKey::of(start), number as u8);
-        tagged.filter_map(move |entry| {
-            let key = entry.key.whole();
-            let hash = self.order_of(&key);
-            (hash >> 32 == number >> u8::BITS && *key >= *start).then_some((hash, entry))
-        })
-    }
+/// A marker, and the number of its section's keys that have it.
+struct Marker {
+    number: u64,
+    section: Id,
+    keys: usize,
 }
 
 #[cfg(test)]
@@ -414,6 +439,10 @@ mod tests {
                 .collect();
             let owned = |key: WholeKey<'_>| key.to_vec();
             assert!((names.starting_at(0).map(owned)).eq(hashed.iter().map(|(_, key)| *key)));
+            for expected in [0, TOGETHER, TOGETHER + 1, usize::MAX] {
+                let keys = names.entries_from(0, expected).map(|it| it.key.whole());
+                assert!(keys.map(owned).eq(hashed.iter().map(|(_, key)| *key)));
+            }
             for (at, (hash, key)) in hashed.iter().enumerate().step_by(7) {
                 assert_eq!(
                     [names.get(at), names.starting_at(*hash).next()].map(|it| owned(it.unwrap())),

@@ -10,7 +10,7 @@ use super::index::SortKey;
 use super::leaf::{Leaf, Run, bisect};
 use super::node::{Inner, Node};
 use super::prefix::has_name;
-use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
+use super::{Range, Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
@@ -29,6 +29,36 @@ pub(crate) enum Purpose {
     Read,
     Write,
     Remove,
+}
+
+/// An iterator over the rows with one tag.
+pub(crate) struct Tagged<'a, T: Row> {
+    range: Range<'a, T>,
+    tag: u8,
+}
+
+impl<T: Row> Tagged<'_, T> {
+    /// Goes to the next such row, unless it is at one. `None`: there is none.
+    #[inline]
+    fn skip_others(&mut self) -> Option<()> {
+        loop {
+            if let Some(at) = self.range.run.page.next_with(self.tag, self.range.at) {
+                self.range.at = at;
+                return Some(());
+            }
+            self.range.enter_next_leaf()?;
+        }
+    }
+}
+
+impl<'a, T: Row> Iterator for Tagged<'a, T> {
+    type Item = T::View<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<T::View<'a>> {
+        self.skip_others()?;
+        self.range.next()
+    }
 }
 
 impl<T: Row> Inner<T> {
@@ -143,35 +173,50 @@ impl<T: Row> Tree<T> {
         }
     }
 
-    /// The rows with this [`SortKey::tag`], from the start of a key's leaf on.
-    pub(crate) fn tagged_from<'a>(
-        &'a self,
-        key: SortKey<'_>,
-        tag: u8,
-    ) -> impl Iterator<Item = T::View<'a>> + use<'a, T> {
-        let mut range = self.range(&self.leaf_for(key).0);
-        range.next_leaves().take(2).for_each(Leaf::prefetch_head);
-        std::iter::from_fn(move || {
-            loop {
-                if let Some(at) = range.run.page.next_with(tag, range.at) {
-                    range.at = at + 1;
-                    return range.run.get(at);
-                }
-                range.enter_next_leaf()?;
-            }
-        })
+    /// The row with a number, in a tree that has each number once at most.
+    pub(crate) fn with_number(&self, number: u64) -> Option<T::View<'_>> {
+        let run = self.leaf_for(SortKey::new(number, &[])).1;
+        let at = bisect(0..run.len(), |at| T::number(run.raw(at)) < number);
+        (at < run.len() && T::number(run.raw(at)) == number).then(|| T::read(run.raw(at)))
     }
 
-    /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache. Also the paths to them, and their level.
-    fn leaves_of(&self, keys: &[SortKey<'_>]) -> (Together<&Leaf<T>>, [Hint; TOGETHER], u32) {
-        let (mut all, mut hints, mut level) =
-            ([&self.root; TOGETHER], [Hint::default(); TOGETHER], 0);
+    /// For up to [`TOGETHER`] keys the rows with a [`SortKey::tag`], from the start of the key's leaf on. The first
+    /// row of each is on its way into the cache.
+    pub(crate) fn tagged_from<'a>(
+        &'a self,
+        keys: &[SortKey<'_>],
+        tags: impl Iterator<Item = u8>,
+    ) -> Vec<Tagged<'a, T>> {
+        let mut places = [TreePath::default(); TOGETHER];
+        self.leaves_of(keys, |key, level, at| places[key].children.push(level, at));
+        let start = |(place, tag)| {
+            let range = self.range(place);
+            range.next_leaves().take(2).for_each(Leaf::prefetch_head);
+            Tagged { range, tag }
+        };
+        let mut all: Vec<_> = places[..keys.len()].iter().zip(tags).map(start).collect();
+        for tagged in &mut all {
+            tagged.skip_others();
+            tagged.range.prefetch_rows(1);
+        }
+        all
+    }
+
+    /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache, and their level. `step` gets a key's
+    /// position, a level, and the index there.
+    #[inline(always)]
+    fn leaves_of(
+        &self,
+        keys: &[SortKey<'_>],
+        mut step: impl FnMut(usize, u32, usize),
+    ) -> (Together<&Leaf<T>>, u32) {
+        let (mut all, mut level) = ([&self.root; TOGETHER], 0);
         let nodes = &mut all[..keys.len()];
         while let Some(Node::Inner(_)) = nodes.first() {
-            for ((node, key), hint) in nodes.iter_mut().zip(keys).zip(&mut hints) {
+            for (position, (node, key)) in nodes.iter_mut().zip(keys).enumerate() {
                 if let Node::Inner(inner) = *node {
                     let at = inner.child_for(*key);
-                    hint.push(level, at);
+                    step(position, level, at);
                     *node = &inner.children[at].node;
                 }
             }
@@ -191,12 +236,13 @@ impl<T: Row> Tree<T> {
             Node::Leaf(leaf) => leaf,
             Node::Inner(_) => unreachable!("leaves are equally deep"),
         });
-        (leaves.collect(), hints, level)
+        (leaves.collect(), level)
     }
 
     /// Loads into the processor's cache what up to [`TOGETHER`] keys will need, level by level. The rows need tags.
     pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) -> Seen<'_, T> {
-        let ((leaves, hints, level), mut seen) = (self.leaves_of(keys), [None; TOGETHER]);
+        let (mut hints, mut seen) = ([Hint::default(); TOGETHER], [None; TOGETHER]);
+        let (leaves, level) = self.leaves_of(keys, |key, level, at| hints[key].push(level, at));
         let rows = &mut seen[..keys.len()];
         for (((key, leaf), mut hint), row) in keys.iter().zip(&leaves).zip(hints).zip(&mut *rows) {
             let (hash, run) = (key.hash_for::<T>(), leaf.run());
@@ -231,7 +277,7 @@ impl<T: Row> Tree<T> {
     /// Loads the whole leaves of up to [`TOGETHER`] keys.
     pub(crate) fn prefetch_leaves(&self, keys: &[SortKey<'_>]) {
         if keys.len() > 1 && !self.is_cached() {
-            self.leaves_of(keys)
+            self.leaves_of(keys, |_, _, _| {})
                 .0
                 .iter()
                 .for_each(|leaf| leaf.prefetch_all());

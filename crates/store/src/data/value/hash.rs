@@ -107,7 +107,8 @@ impl<'a> HashRef<'a> {
     #[inline]
     pub(crate) fn value_at(self, field: &[u8], time: Clocks) -> Option<Element<'a>> {
         let value = self.value(field)?;
-        (!time.has_passed(self.deadline(field))).then_some(value)
+        let due = (self.deadlines()).filter(|it| it.schedule().first_passed(time).is_some());
+        (!due.is_some_and(|it| time.has_passed(it.of(field)))).then_some(value)
     }
 
     /// How many of its fields have expired by this time.

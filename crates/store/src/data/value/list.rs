@@ -28,7 +28,7 @@ impl Row for Item {
     /// Most writes are at the ends, so a snapshot causes few copies of leaves.
     const LONGEST: usize = IN_ROW;
 
-    #[inline]
+    #[inline(always)]
     fn read(raw: Raw<'_, Bytes>) -> Element<'_> {
         Element::read(raw.bytes, raw.spill)
     }

@@ -3,7 +3,7 @@
 use super::form::{Flags, Form, FormRef, Rows, is_tiny};
 use super::{Bytes, LENGTH, by_name};
 use crate::data::element::{Element, Writer};
-use crate::data::tree::{Raw, Row, Tags};
+use crate::data::tree::{Raw, Row, SortKey, Tags};
 
 /// A set, sorted by its members' hashes. Its digest is the sum of those.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +49,12 @@ impl<'a> SetRef<'a> {
     }
 
     pub(crate) fn contains(self, member: &[u8]) -> bool {
-        self.0.lookup(by_name(member)).is_some()
+        self.has(by_name(member))
+    }
+
+    /// The same for a member that is hashed [`by_name`] already.
+    pub(crate) fn has(self, member: SortKey<'_>) -> bool {
+        self.0.lookup(member).is_some()
     }
 }
 

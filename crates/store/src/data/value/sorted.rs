@@ -198,7 +198,12 @@ impl<'a> SortedRef<'a> {
     }
 
     pub(crate) fn score(self, member: &[u8]) -> Option<Score> {
-        self.0.lookup(by_name(member)).map(|rank| rank.score)
+        self.score_of(by_name(member))
+    }
+
+    /// The same for a member that is hashed [`by_name`] already.
+    pub(crate) fn score_of(self, member: SortKey<'_>) -> Option<Score> {
+        self.0.lookup(member).map(|rank| rank.score)
     }
 
     /// As [`ValueRef::prefetch_elements`](super::ValueRef::prefetch_elements). A write takes a member from its rank.
@@ -266,6 +271,34 @@ impl<'a> SortedRef<'a> {
 }
 
 impl Sorted {
+    /// The set of different members that come in the order of their ranks.
+    pub(crate) fn of(ranks: &[Rank<'_>]) -> Sorted {
+        let mut sorted = Sorted::default();
+        if ranks.len() <= PAGE.0 {
+            (ranks.iter()).for_each(|rank| _ = sorted.set(&rank.member, rank.score));
+            return sorted;
+        }
+        // A copy of a long member has no other reference, so defragmentation can move it.
+        let spill = |rank: &Rank<'_>| Element::Text(&rank.member).spilled(Member::LONGEST);
+        let spills: Vec<_> = ranks.iter().map(spill).collect();
+        let row = |at: usize| Rank {
+            score: ranks[at].score,
+            member: Element::compact(&ranks[at].member).sharing(&spills[at]),
+        };
+        let hashes = ranks.iter().map(|rank| rank.member.order_hash());
+        let mut order: Vec<(u64, usize)> = hashes.zip(0..).collect();
+        order.sort_unstable_by(|(one, first), (other, second)| {
+            (one.cmp(other)).then_with(|| ranks[*first].member.cmp(&ranks[*second].member))
+        });
+        let large = sorted.0.large();
+        large.rows = Tree::of(order.iter().map(|(_, at)| row(*at)));
+        large.extra = Tree::of((0..ranks.len()).map(row));
+        let terms = order.iter().map(|(hash, at)| term(*hash, ranks[*at].score));
+        sorted.0.set_digest(terms.fold(0, u64::wrapping_add));
+        sorted.0.set_flags(Flags::OUTGROWN, true);
+        sorted
+    }
+
     /// Sets a member's score; returns its old one, if it was there.
     pub(crate) fn set(&mut self, member: &[u8], score: Score) -> Option<Score> {
         let key = by_name(member);

@@ -132,3 +132,31 @@ fn a_condition_that_is_out_of_order_gives_the_count_that_it_always_gave() {
         [1, 0, 7, 19]
     );
 }
+
+#[test]
+fn a_sorted_set_that_is_built_at_once_equals_one_that_grew() {
+    for (count, scores) in [(0, 1), (128, 7), (129, 7), (700, 1), (5000, 5000)] {
+        let mut grown = Sorted::default();
+        for number in 0..count {
+            let score = Score::new(f64::from(number % scores) / 2.0).unwrap();
+            let long = [text(number), vec![b'y'; usize::from(number % 5) * 20]].concat();
+            grown.set(&long, score);
+        }
+        let mut built = Sorted::of(&grown.view().ranks().iter().collect::<Vec<_>>());
+        // The last round leaves nothing, so every member is found in both trees.
+        for _ in 0..3 {
+            let [one, other] = [&built, &grown].map(|it| it.view().members());
+            assert_eq!(built.view(), grown.view());
+            assert!(one.iter().eq(other.iter()));
+            assert_eq!(
+                (one.bytes(), one.is_tiny()),
+                (other.bytes(), other.is_tiny())
+            );
+            let gone = one.iter().take(usize::from(count).div_ceil(3));
+            for member in gone.map(|it| it.member.to_vec()).collect::<Vec<_>>() {
+                assert_eq!(built.remove(&member), grown.remove(&member));
+            }
+        }
+        assert_eq!(built.len(), 0);
+    }
+}
