@@ -336,6 +336,8 @@ rules! {
     ShortPreparesFollow,
     /// Writes wait for a peer that fetches the primary's checkpoint.
     WritesWaitForPeer,
+    /// They wait longer for a peer that was silent for too long in an earlier attempt.
+    SilentPeerGetsMoreTime,
     /// They don't wait for a backup that has fallen behind while it was up.
     SlowBackupSlowsNoWrites,
     /// A backup that lacks committed ops gets no new Prepares.

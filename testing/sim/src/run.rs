@@ -41,7 +41,9 @@ use crate::trace::{Kind, diagram};
 use crate::world::World;
 pub use founders::run_founders;
 pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
-pub use loaded::{run_recovery_under_load, run_stalled_streams, run_stopped_primary};
+pub use loaded::{
+    run_recovery_under_load, run_slow_install, run_stalled_streams, run_stopped_primary,
+};
 pub use narrow::{Narrow, run_narrow_links};
 pub use old_copies::run_old_copy;
 pub use power_cuts::run_power_cuts;

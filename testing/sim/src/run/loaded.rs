@@ -59,6 +59,19 @@ fn has_caught_up(world: &World) -> bool {
 /// # Errors
 /// It doesn't come back, or another rule was broken.
 pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    recover(seed, 0, programs)
+}
+
+/// The same with a backup that is silent for one to four seconds whenever it has got a state.
+///
+/// # Errors
+/// It doesn't come back, or another rule was broken.
+pub fn run_slow_install(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    recover(seed, (1 + seed % 4) * 1000 * MS, programs)
+}
+
+/// The backup takes `install` nanoseconds for each state.
+fn recover(seed: u64, install: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut plan = plan(seed);
     (plan.large, plan.keys, plan.think) = (3000, 60, 4 * MS);
     plan.limits = Limits {
@@ -71,10 +84,17 @@ pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Rep
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 500 * MS)?;
         world.crash(2, Some(MS));
-        let end = world.now + RECOVERED_IN;
+        let attempts = if install > 0 { 4 } else { 1 };
+        let (end, mut installed) = (world.now + attempts * (RECOVERED_IN + install), 0);
         while !has_caught_up(world) && world.now < end {
             world.run_until(world.now + 20 * MS);
             checked(world)?;
+            let states = world
+                .process(2)
+                .map_or(0, |it| it.core().machine().restores);
+            if std::mem::replace(&mut installed, states) < states && install > 0 {
+                world.pause(2, world.now + install);
+            }
         }
         match has_caught_up(world) {
             true => Ok(report(world)),

@@ -130,6 +130,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(Rule::WritesWaitForPeer) => {
             electrode_sim::run_recovery_under_load(seed, programs).err()
         }
+        Some(Rule::SilentPeerGetsMoreTime) => electrode_sim::run_slow_install(seed, programs).err(),
         Some(Rule::ResignsOnlyWithoutProgress) => {
             run_narrow_links(seed, Narrow::All, programs).err()
         }

@@ -379,6 +379,14 @@ fn under_load_a_recovery_ends_and_stalled_streams_depose_nobody() {
 }
 
 #[test]
+fn under_load_a_backup_recovers_although_it_takes_long_to_install_a_state() {
+    let programs = programs();
+    for seed in [0, 3] {
+        electrode_sim::run_slow_install(seed, &programs).unwrap();
+    }
+}
+
+#[test]
 fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
     let programs = programs();
     let cases = electrode_sim::Narrow::CASES.into_iter();

@@ -14,6 +14,9 @@ use crate::state_machine::StateMachine;
 /// For so many nanoseconds after a request for a checkpoint, silence means that the rest comes from another replica.
 const FETCHES_ELSEWHERE: u64 = 600_000_000_000;
 
+/// The time for which a fetching peer may be silent is doubled so often at most. Writes are slow for that time if it has died.
+const MOST_DOUBLINGS: u8 = 3;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Flow {
     /// It gets every Prepare.
@@ -29,6 +32,8 @@ pub(in crate::replica) struct Follower {
     flow: Flow,
     /// Whether it has had every committed op since it was last away.
     was_in_step: bool,
+    /// How often writes have stopped waiting for it since it last had every committed op.
+    doublings: u8,
 }
 
 impl Follower {
@@ -58,7 +63,19 @@ impl Follower {
 
     /// It has acknowledged every committed op.
     pub(in crate::replica) fn is_in_step(&mut self) {
-        (self.flow, self.was_in_step) = (Flow::Replicating, true);
+        (self.flow, self.was_in_step, self.doublings) = (Flow::Replicating, true, 0);
+    }
+
+    /// It was silent for too long during a transfer. If that is due to its disk or its machine, it would be so again.
+    pub(in crate::replica) fn was_given_up(&mut self) {
+        if kept(Rule::SilentPeerGetsMoreTime) {
+            self.doublings = MOST_DOUBLINGS.min(self.doublings + 1);
+        }
+    }
+
+    /// For how long it may be silent during a transfer, given the time for a first attempt.
+    pub(in crate::replica) fn may_be_silent_for(&self, first: u64) -> u64 {
+        first.saturating_mul(1 << self.doublings)
     }
 
     /// It has been silent for long, or has lost its state.
@@ -156,6 +173,18 @@ mod tests {
         assert_eq!(gets(follower, later), [false, false, true, false]);
         follower.is_in_step();
         assert_eq!(gets(follower, NOW), [true; 4]);
+    }
+
+    #[test]
+    fn the_time_for_silence_doubles_up_to_a_bound_until_the_backup_has_caught_up() {
+        let mut follower = Follower::default();
+        for allowed in [10, 20, 40, 80, 80] {
+            assert_eq!(follower.may_be_silent_for(10), allowed);
+            follower.was_given_up();
+            follower.is_away();
+        }
+        follower.is_in_step();
+        assert_eq!(follower.may_be_silent_for(10), 10);
     }
 
     #[test]

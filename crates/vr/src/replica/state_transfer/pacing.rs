@@ -77,7 +77,10 @@ impl<S: StateMachine> Replica<S> {
         let installs = pace.has_checkpoint || pace.total - pace.offset <= in_flight;
         let install = pace.total.saturating_mul(INSTALL_NS_PER_BYTE);
         let usual = self.config.timing.retry.saturating_mul(PATIENCE);
-        usual.saturating_add(if installs { install } else { 0 })
+        let first = usual.saturating_add(if installs { install } else { 0 });
+        self.peers[pace.peer.index()]
+            .follower
+            .may_be_silent_for(first)
     }
 
     fn live_pace(&self) -> Option<&Pace> {
@@ -169,8 +172,11 @@ impl<S: StateMachine> Replica<S> {
 
     /// The log has got the entries after this op.
     pub(in crate::replica) fn charge_pace(&mut self, after: OpNumber) {
-        if self.primary.pace.is_none() {
+        let Some(Pace { peer, .. }) = self.primary.pace else {
             return;
+        };
+        if self.live_pace().is_none() {
+            self.peers[peer.index()].follower.was_given_up();
         }
         self.primary.pace = self.live_pace().copied().map(|mut pace| {
             let cost = self.cost_of(after, self.log.op());

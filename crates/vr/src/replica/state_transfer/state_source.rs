@@ -140,8 +140,9 @@ impl<S: StateMachine> Replica<S> {
         let patience = self.config.timing.retry.saturating_mul(PATIENCE);
         let now = self.now;
         self.others().filter_map(move |other| {
-            let shown = self.peers[other.index()].shown?;
-            (shown.advanced.plus(patience) > now).then_some((other, shown.question))
+            let peer = &self.peers[other.index()];
+            let (shown, allowed) = (peer.shown?, peer.follower.may_be_silent_for(patience));
+            (shown.advanced.plus(allowed) > now).then_some((other, shown.question))
         })
     }
 
