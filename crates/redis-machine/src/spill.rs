@@ -1,7 +1,7 @@
 //! Moves a snapshot that is sent slowly into a file, so that its memory is freed (docs/internals/redis-port.md).
 //!
 //! A peer's recovery over a narrow link may take an hour. Writes can't wait for so long, and each of them copies a
-//! leaf that it shares with the snapshot. Only other threads touch the file, so a failing disk stops only the transfer.
+//! leaf that it shares with the snapshot. Only other threads touch the file, so a hung disk doesn't stop the replica's.
 
 use std::fmt::Debug;
 use std::io;
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use electrode_store::{Kv, Spool};
 use electrode_vr::Pieces as _;
@@ -18,7 +18,8 @@ use electrode_vr::Pieces as _;
 const MOST_WAIT: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The replica's thread waits for so long for a piece of the file. It is in the page cache when the peer asks again.
+/// The replica's thread waits for so long for the pieces that are asked for together. A late piece is in the page cache
+/// when the peer asks again.
 const READ_WAIT: Duration = Duration::from_millis(20);
 
 /// Bytes that are written at a time, and between two syncs. Unwritten pages count for a container's memory.
@@ -54,6 +55,8 @@ struct Movable {
     length: u64,
     /// One that is only written as a checkpoint stays in memory, since a second file would be no faster.
     is_sent: AtomicBool,
+    /// By then the replica's thread will have had as much time for other work as it has waited for the file.
+    repaid: Mutex<Instant>,
 }
 
 impl Movable {
@@ -87,7 +90,12 @@ impl Spool for Movable {
             Place::File(_, requests) => {
                 let (sender, piece) = channel();
                 requests.try_send((offset, count, sender)).ok()?;
-                piece.recv_timeout(READ_WAIT).ok()
+                let mut repaid = self.repaid.lock().unwrap_or_else(PoisonError::into_inner);
+                let start = Instant::now();
+                let owed = repaid.saturating_duration_since(start);
+                let piece = piece.recv_timeout(READ_WAIT.saturating_sub(owed));
+                *repaid = start + owed + 2 * start.elapsed().min(READ_WAIT);
+                piece.ok()
             }
         }
     }
@@ -161,6 +169,7 @@ impl Snapshots {
             place: Mutex::new(Place::Memory(Arc::clone(&snapshot))),
             length: snapshot.length(),
             is_sent: AtomicBool::new(false),
+            repaid: Mutex::new(Instant::now()),
         });
         self.known.retain(|(known, _)| known.strong_count() > 0);
         self.known.push((Arc::downgrade(&movable), MOST_WAIT));
@@ -206,6 +215,7 @@ mod tests {
     struct Faults {
         is_full: AtomicBool,
         is_unreadable: AtomicBool,
+        is_slow: AtomicBool,
         /// Reads hang while it is locked.
         gate: Mutex<()>,
         files: AtomicUsize,
@@ -225,6 +235,9 @@ mod tests {
 
         fn read_at(&self, offset: u64, count: usize) -> io::Result<Vec<u8>> {
             drop(self.1.gate.lock());
+            if self.1.is_slow.load(Relaxed) {
+                thread::sleep(READ_WAIT / 4);
+            }
             if self.1.is_unreadable.load(Relaxed) {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -330,6 +343,18 @@ mod tests {
         let next = replica.snapshot(0);
         assert!(fetch(&next, 0) == bytes);
         assert_eq!(replica.wait(RETRY), 2);
+    }
+
+    #[test]
+    fn the_replica_does_not_wait_for_each_of_many_slow_reads() {
+        let mut replica = Replica::default();
+        let snapshot = replica.snapshot(1);
+        let bytes = fetch(&snapshot, 0);
+        assert_eq!(replica.wait(MOST_WAIT), 1);
+        replica.disk.is_slow.store(true, Relaxed);
+        let answers = (0..64).filter_map(|_| snapshot.piece_to_send(0, 10));
+        assert!(answers.count() < 32);
+        assert!(fetch(&snapshot, 0) == bytes);
     }
 
     #[test]
