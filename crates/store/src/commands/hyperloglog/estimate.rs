@@ -69,10 +69,14 @@ fn tau(mut x: f64) -> f64 {
 
 /// The number of different elements.
 pub(super) fn estimate(registers: &Registers) -> i64 {
-    let mut histogram = [0_u32; 64];
-    for register in registers {
-        histogram[usize::from(*register)] += 1;
+    // Neighbours are often equal, and one counter would make each wait for the last.
+    let mut lanes = [[0_u32; 64]; 8];
+    for registers in registers.as_chunks::<8>().0 {
+        for (lane, register) in lanes.iter_mut().zip(registers) {
+            lane[usize::from(register % 64)] += 1;
+        }
     }
+    let histogram: [u32; 64] = std::array::from_fn(|at| lanes.iter().map(|lane| lane[at]).sum());
     let histogram = histogram.map(f64::from);
     let m = REGISTERS as f64;
     let mut z = m * tau((m - histogram[VALUE_BITS + 1]) / m);

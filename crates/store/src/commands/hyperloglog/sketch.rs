@@ -77,6 +77,18 @@ fn unpack([first, second, third]: [u8; 3]) -> [u8; 4] {
     [0, 6, 12, 18].map(|shift| (bits >> shift) as u8 & 63)
 }
 
+/// The same for eight registers. Each step moves the upper half of every group of them into a lane of its own.
+#[inline]
+fn unpack_eight(bytes: &[u8; 6]) -> [u8; 8] {
+    let mut word = [0; 8];
+    word[..6].copy_from_slice(bytes);
+    let spread =
+        |bits: u64, half: u32, mask: u64| bits & mask | (bits >> half & mask) << (half / 3 * 4);
+    let fours = spread(u64::from_le_bytes(word), 24, 0x00ff_ffff);
+    let twos = spread(fours, 12, 0x0000_0fff_0000_0fff);
+    spread(twos, 6, 0x003f_003f_003f_003f).to_le_bytes()
+}
+
 fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
@@ -123,10 +135,13 @@ impl<'a> Sketch<'a> {
     /// Raises each of these registers to its own.
     pub(super) fn merge_into(&self, registers: &mut Registers) -> Done {
         if self.is_dense() {
-            let packed = self.0[HEADER..].as_chunks().0;
-            for (known, packed) in registers.as_chunks_mut::<4>().0.iter_mut().zip(packed) {
-                let own = unpack(*packed);
-                *known = [0, 1, 2, 3].map(|at| known[at].max(own[at]));
+            let (packed, mut own) = (self.0[HEADER..].as_chunks().0, [[0; 8]; REGISTERS / 8]);
+            for (own, packed) in own.iter_mut().zip(packed) {
+                *own = unpack_eight(packed);
+            }
+            // The compiler makes vector instructions of a loop that does nothing else.
+            for (known, own) in registers.iter_mut().zip(own.as_flattened()) {
+                *known = (*known).max(*own);
             }
             return Ok(());
         }
@@ -233,5 +248,23 @@ impl<'a> Sketch<'a> {
                 None => at += run.bytes,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn a_dense_string_raises_each_register_to_its_own() {
+        let mut random = SplitMix64(1);
+        let [own, known]: [Registers; 2] =
+            [(); 2].map(|()| std::array::from_fn(|_| (random.next() % 64) as u8));
+        let (mut sketch, mut merged) = (Sketch::empty(), known);
+        sketch.set_all(&own, true);
+        assert!(sketch.merge_into(&mut merged).is_ok());
+        assert!(merged == std::array::from_fn(|at| own[at].max(known[at])));
     }
 }
