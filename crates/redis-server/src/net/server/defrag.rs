@@ -15,9 +15,9 @@ const STEP_BYTES: usize = 64 << 10;
 const PAUSE: u64 = 9 * SLICE;
 const URGENT_PAUSE: u64 = SLICE / 2;
 
-/// Away from the limit, the next pass waits for so many times as long as the last one took, up to so many nanoseconds.
+/// Away from the limit, the next pass waits for so many times as long as the last one took, within these nanoseconds.
 /// The log grows and shrinks with the load, and would cause one pass after the other.
-const REST: (u64, u64) = (9, 10_000_000_000);
+const REST: (u64, u64, u64) = (9, 3_000_000_000, 10_000_000_000);
 
 /// A change of memory matters from one part in so many, and so many bytes.
 const NOTABLE: (u64, u64) = (16, 2 << 20);
@@ -104,7 +104,7 @@ impl Defragmenter {
         // A snapshot would keep the old allocations.
         while !machine.store().has_clones() && clock() < now.plus(SLICE) {
             if machine.defragment(STEP_BYTES) {
-                let rest = (now.0.saturating_sub(self.begun.0) * REST.0).min(REST.1);
+                let rest = (now.0.saturating_sub(self.begun.0) * REST.0).clamp(REST.1, REST.2);
                 (self.next_slice, self.rests_until) = (None, now.plus(rest));
                 return;
             }
@@ -128,7 +128,8 @@ impl Defragmenter {
             .most_footprint()
             .is_some_and(|most| sizes.resident > most + most / 4);
         let is_eager = self.lull.allows_pass(store.changes(), sizes.footprint) || self.is_urgent;
-        let rests = now < self.rests_until && !is_eager && sizes.footprint >= self.known.footprint;
+        let has_shrunk = sizes.footprint + self.known.footprint / SLIGHT < self.known.footprint;
+        let rests = now < self.rests_until && !is_eager && !has_shrunk;
         let part = if is_eager { SLIGHT } else { NOTABLE.0 };
         if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, part) {
             (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
