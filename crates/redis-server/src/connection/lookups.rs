@@ -24,6 +24,11 @@ fn has_data(mut answer: Answers<'_>) -> bool {
     })
 }
 
+/// Whether a command answers with the number of its keys that exist.
+fn counts_keys(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"exists") || name.eq_ignore_ascii_case(b"touch")
+}
+
 impl Connection {
     /// Counts the keys of the reads that were executed. This replica's store may not be at their place in
     /// the log, so the answer decides where it can.
@@ -71,6 +76,13 @@ impl Connection {
                     for (key, value) in keys.iter().zip(answer.into_iter().flatten().skip(1)) {
                         let is_shown = !matches!(value, Answer::Null);
                         count(db, key, is_shown || store.describe(db, key).is_some());
+                    }
+                }
+                ([name, keys @ ..], Some(Answer::Integer(found)))
+                    if request.index.is_none() && !publishes && counts_keys(name) =>
+                {
+                    for (key, at) in keys.iter().zip(0..) {
+                        count(db, key, at < found);
                     }
                 }
                 _ => {

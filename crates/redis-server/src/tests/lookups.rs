@@ -4,7 +4,7 @@ use super::lab::Lab;
 use super::real_redis::Redis;
 
 const REQUESTS: &str = "set s v, hset h f v, rpush l a, sadd t a, zadd z 1 a, get s, get no, get h, mget s no h, \
-    hget h f, hget h no, hget no f, hgetall no, exists s no no, strlen no, lrange l 5 6, lrange no 0 1, \
+    hget h f, hget h no, hget no f, hgetall no, exists s no no, touch no h h, strlen no, lrange l 5 6, lrange no 0 1, \
     sismember t no, sunion t no, zscore z a, zcard no, ttl s, ttl no, type no, incr n, del no, dbsize";
 
 fn counts(info: &str) -> Vec<&str> {
