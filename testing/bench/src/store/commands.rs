@@ -337,6 +337,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_call_follows_the_one_that_removes_all_keys() {
+        assert_eq!(calls().skip_while(|it| !it.contains("flushall")).count(), 1);
+    }
+
+    #[test]
     fn every_command_is_called() {
         // These end the connection's replies, or need a cluster, Sentinel or a password.
         let unmeasured =
