@@ -130,6 +130,19 @@ fn rule_41_a_peer_that_falls_silent_holds_writes_up_only_briefly() {
 }
 
 #[test]
+fn rule_41_each_attempt_may_be_silent_for_twice_as_long_up_to_a_bound() {
+    let mut loaded = Loaded::new(1500);
+    for allowed in [800, 1600, 3200, 6400, 6400] {
+        (0..6).for_each(|_| loaded.transfer());
+        assert!(loaded.write(300) < 300, "{allowed}");
+        loaded.primary.now.0 += (allowed - 100) * MS;
+        assert!(loaded.write(300) < 300, "{allowed}");
+        loaded.primary.now.0 += 200 * MS;
+        assert_eq!(loaded.write(300), 300, "{allowed}");
+    }
+}
+
+#[test]
 fn rule_41_a_read_overtakes_the_writes_that_wait() {
     let mut loaded = Loaded::new(1500);
     (0..3).for_each(|_| loaded.transfer());

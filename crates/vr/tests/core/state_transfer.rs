@@ -678,7 +678,8 @@ fn rule_14_checkpoints_are_due_by_ops_or_by_bytes_and_peers_get_one_of_now() {
         if round % 5 == 4 {
             let effects = by_checkpoint.hear(0, commit(0, ops));
             carry(&mut by_checkpoint, &mut primary, effects);
-            primary.now = primary.now.plus(3000 * MS);
+            // That is longer than any peer may be silent (rule 41).
+            primary.now = primary.now.plus(7000 * MS);
             by_checkpoint.now = primary.now;
         }
     }

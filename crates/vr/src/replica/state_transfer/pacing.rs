@@ -176,7 +176,10 @@ impl<S: StateMachine> Replica<S> {
             return;
         };
         if self.live_pace().is_none() {
-            self.peers[peer.index()].follower.was_given_up();
+            // The longer time is for its next attempt. It must not revive this one.
+            self.primary.pace = None;
+            self.forget_silent_fetch(peer);
+            return self.peers[peer.index()].follower.was_given_up();
         }
         self.primary.pace = self.live_pace().copied().map(|mut pace| {
             let cost = self.cost_of(after, self.log.op());

@@ -170,6 +170,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Forgets a peer's last question, unless it still makes progress.
+    pub(in crate::replica) fn forget_silent_fetch(&mut self, peer: ReplicaId) {
+        if self.fetches().all(|(other, _)| other != peer) {
+            self.peers[peer.index()].shown = None;
+        }
+    }
+
     fn is_being_fetched(&self, checkpoint: OpNumber) -> bool {
         self.fetches().any(
             |(_, question)| matches!(question, Question::Checkpoint(op, _) if op == checkpoint),
