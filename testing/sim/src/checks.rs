@@ -116,6 +116,7 @@ pub(crate) struct Life {
     stepped_at: Time,
     repairs: divergence::Repairs,
     since_tick: ticks::SinceTick,
+    ticks_in_vain: ticks::TicksInVain,
     /// The request that is being taken.
     asked: Option<(ClientId, RequestNumber)>,
 }
@@ -505,6 +506,11 @@ impl Checks {
         let node = process.id();
         let verdict = life.since_tick.taking(input, gap, node);
         self.require(ticks::RULE, verdict);
+        if matches!(input, Input::Tick { .. }) {
+            let (now, deadline) = (process.now(), process.core().deadline());
+            let verdict = self.lives[node].ticks_in_vain.ticking(now, deadline, node);
+            self.require(ticks::MOVES_DEADLINE, verdict);
+        }
         let verdict = self.lives[node].sent_away.check(node);
         self.require(called_back::RULE, verdict);
     }

@@ -3,9 +3,10 @@
 use electrode_vr::message::{GetState, Hello, StateDigests};
 use electrode_vr::{
     Config, Digest, Divergence, Effect, Input, LifeSign, Message, Nonce, OpNumber, ReplicaId,
-    Terms, View,
+    Standing, Start, Terms, View,
 };
 
+use crate::group::Group;
 use crate::support::*;
 
 /// The last replica of an idle group. It has sampled its state at op 0, and knows that replica 0
@@ -152,4 +153,26 @@ fn rule_33_an_outvoted_state_is_saved_when_a_checkpoint_of_a_later_op_replaces_i
     };
     assert_eq!(saved_ops(&bench.hear(0, message)), [1]);
     assert_eq!(bench.shows().commit, OpNumber(20));
+}
+
+#[test]
+fn rule_33_an_outvoted_replica_serves_when_it_becomes_the_only_voter() {
+    let mut group = Group::with((0..3).map(|index| {
+        let mut config = config(3, index);
+        config.terms = Some(Terms::of(&config.limits, &config.timing));
+        Bench::unstarted(config, Start::Bootstrap(GROUP))
+    }));
+    group.works();
+    group.pass(3500);
+    let op = group.up[&2].shows().commit.0;
+    for from in [ReplicaId(0), ReplicaId(1)] {
+        let message = report(0, op, 5);
+        group.give(2, Input::Message { from, message });
+    }
+    assert!(group.up[&2].shows().divergence.is_some());
+    group.ask(&[(2, Standing::Voter)]);
+    group.pass(300);
+    assert_eq!(group.up.len(), 1, "{}", group.describe());
+    group.works();
+    assert_eq!(group.up[&2].shows().divergence, None);
 }

@@ -110,6 +110,23 @@ fn rule_28_a_group_of_one_grows() {
 }
 
 #[test]
+fn rule_20_the_only_voter_finishes_a_change_after_a_long_outage() {
+    let mut group = Group::of(1);
+    group.change(&[(0, Voter), (1, Learner)]);
+    group.join(1);
+    group.pass(1500);
+    group.cut.insert(1);
+    assert!(group.ask(&[(0, Voter), (1, Voter)]).is_none());
+    group.pass(30_000);
+    let primary = &group.up[&0];
+    assert!(primary.replica.deadline() > primary.now, "it spins");
+    group.cut.clear();
+    group.pass(1500);
+    assert_eq!(group.epoch().number, 2, "{}", group.describe());
+    group.works();
+}
+
+#[test]
 fn rule_28_a_replica_that_was_away_for_some_epochs_is_told_and_comes_back() {
     let mut group = Group::of(5);
     group.works();

@@ -97,12 +97,12 @@ impl<S: StateMachine> Replica<S> {
     pub(in crate::replica) fn fitness_deadline(&self) -> Option<Time> {
         let both = [self.leaves_for_disk_at(), self.decides_until()];
         let first = both.into_iter().flatten().min();
-        first.filter(|_| self.primary.resigns.is_none())
+        first.filter(|_| self.primary.resigns.is_none() && self.may_resign())
     }
 
     /// Resigns if this primary makes no progress. Returns whether it did.
     pub(in crate::replica) fn weigh_fitness(&mut self) -> bool {
-        let may = !self.primary.stepped_down && self.primary.resigns.is_none();
+        let may = !self.primary.stepped_down && self.primary.resigns.is_none() && self.may_resign();
         let Some(why) = self.unfit().filter(|_| may) else {
             return false;
         };

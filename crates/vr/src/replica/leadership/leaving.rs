@@ -59,6 +59,11 @@ impl<S: StateMachine> Replica<S> {
         self.resign(Leaving::HandsOver);
     }
 
+    /// Whether another replica has a vote, and so could lead. If none has, no reason to resign counts.
+    pub(in crate::replica) fn may_resign(&self) -> bool {
+        self.support() > 0 || !kept(Rule::OnlyVoterKeepsLeading)
+    }
+
     /// Resigns, after a fence.
     pub(in crate::replica) fn resign(&mut self, why: Leaving) {
         let leads = self.status == Status::Normal && self.is_primary();

@@ -96,6 +96,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Reports this replica's samples, once a period.
     pub(in crate::replica) fn report_digests(&mut self) {
+        if self.members.is_alone() && self.comparison.found.is_some() {
+            // The replicas that it differed from were removed.
+            self.judge_digests();
+        }
         let (at, commit) = self.comparison.reported;
         let due = at.plus(self.config.timing.compare) <= self.now;
         if !due || self.status != Status::Normal || !self.compares() {

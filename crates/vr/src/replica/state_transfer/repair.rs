@@ -103,7 +103,7 @@ impl<S: StateMachine> Replica<S> {
     pub(in crate::replica) fn hands_over_if_outvoted(&mut self) -> bool {
         self.outvoted_file.served_up_to(self.commit);
         let leaves = self.is_outvoted() && self.primary.resigned.is_none();
-        let leaves = leaves && kept(Rule::OutvotedPrimaryResigns);
+        let leaves = leaves && self.may_resign() && kept(Rule::OutvotedPrimaryResigns);
         if leaves {
             self.resign(Leaving::Diverged);
         }
