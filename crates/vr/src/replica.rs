@@ -158,6 +158,8 @@ pub struct Replica<S: StateMachine> {
     successor: Option<Arc<Epoch>>,
     /// The driver's address of each replica, by index, if any differs from the epoch's.
     addresses: Option<Arc<[alloc::string::String]>>,
+    /// A later epoch of its group, of which a replica without other members has heard.
+    later_epoch: Option<u32>,
     machine: S,
     out: Output,
     /// The latest time that an input brought.
@@ -272,6 +274,7 @@ impl<S: StateMachine> Replica<S> {
             members,
             successor: None,
             addresses: None,
+            later_epoch: None,
             machine,
             out: Output::default(),
             now,
@@ -666,6 +669,9 @@ impl<S: StateMachine> Replica<S> {
     /// The primary sends queued requests. A backup does its work that must not happen between two
     /// of the kernel's records.
     fn on_flush(&mut self) {
+        if self.stops_as_old_copy() {
+            return;
+        }
         self.end_pause();
         self.report_digests();
         match self.status {

@@ -33,6 +33,7 @@ impl<S: StateMachine> Driver<S> {
         let Some((source, envelope)) = self.door.take_outsider() else {
             return;
         };
+        self.core.note_outsider(envelope.group, envelope.epoch);
         // Behind a closed gate the core's epoch may not be durable.
         if self.gate.is_some() || self.now < self.next_outsider {
             return;

@@ -121,6 +121,7 @@ impl<S: StateMachine> Replica<S> {
         };
         if let Err(why) = self
             .can_work(&members)
+            .and_then(|()| self.keeps_majoritys_state(&members))
             .and_then(|()| self.have_epochs(&members))
         {
             return self.reply_group(asker, GroupReply::NotYet(why));

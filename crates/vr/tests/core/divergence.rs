@@ -2,8 +2,8 @@
 
 use electrode_vr::message::{GetState, Hello, StateDigests};
 use electrode_vr::{
-    Config, Digest, Divergence, Effect, Input, LifeSign, Message, Nonce, OpNumber, ReplicaId,
-    Standing, Start, Terms, View,
+    Config, Digest, Divergence, Effect, GroupReply, Input, LifeSign, Message, Nonce, OpNumber,
+    ReplicaId, Standing, Start, Terms, View,
 };
 
 use crate::group::Group;
@@ -155,8 +155,8 @@ fn rule_33_an_outvoted_state_is_saved_when_a_checkpoint_of_a_later_op_replaces_i
     assert_eq!(bench.shows().commit, OpNumber(20));
 }
 
-#[test]
-fn rule_33_an_outvoted_replica_serves_when_it_becomes_the_only_voter() {
+/// An idle group of three whose replicas have compared their states, and its commit number.
+fn idle_group() -> (Group, u64) {
     let mut group = Group::with((0..3).map(|index| {
         let mut config = config(3, index);
         config.terms = Some(Terms::of(&config.limits, &config.timing));
@@ -165,6 +165,25 @@ fn rule_33_an_outvoted_replica_serves_when_it_becomes_the_only_voter() {
     group.works();
     group.pass(3500);
     let op = group.up[&2].shows().commit.0;
+    (group, op)
+}
+
+#[test]
+fn rule_33_no_change_makes_outvoted_replicas_the_majority() {
+    let (mut group, op) = idle_group();
+    let (from, message) = (ReplicaId(2), report(0, op, 5));
+    group.give(0, Input::Message { from, message });
+    let refused = group.ask(&[(0, Standing::Learner), (2, Standing::Voter)]);
+    assert!(
+        matches!(&refused, Some(GroupReply::NotYet(why)) if why.contains("replica 2 differs")),
+        "{refused:?}"
+    );
+    group.change(&[(0, Standing::Voter), (2, Standing::Voter)]);
+}
+
+#[test]
+fn rule_33_an_outvoted_replica_serves_when_it_becomes_the_only_voter() {
+    let (mut group, op) = idle_group();
     for from in [ReplicaId(0), ReplicaId(1)] {
         let message = report(0, op, 5);
         group.give(2, Input::Message { from, message });

@@ -127,6 +127,21 @@ fn rule_20_the_only_voter_finishes_a_change_after_a_long_outage() {
 }
 
 #[test]
+fn rule_28_a_group_of_one_stops_when_it_hears_of_a_later_epoch_of_its_own() {
+    let other = electrode_vr::GroupId(GROUP.0 + 1);
+    let cases = [(1, GROUP, 1), (1, GROUP, 0), (1, other, 1), (3, GROUP, 1)];
+    let stops = cases.map(|(count, named, epoch)| {
+        let mut group = Group::of(count);
+        group.works();
+        let bench = group.up.get_mut(&0).unwrap();
+        bench.replica.note_outsider(named, epoch);
+        group.give(0, Input::Flush);
+        !group.up.contains_key(&0)
+    });
+    assert_eq!(stops, [true, false, false, false]);
+}
+
+#[test]
 fn rule_28_a_replica_that_was_away_for_some_epochs_is_told_and_comes_back() {
     let mut group = Group::of(5);
     group.works();

@@ -40,6 +40,28 @@ impl<S: StateMachine> Replica<S> {
         (tells && kept(Rule::OutsidersTold)).then(|| self.new_epoch().into())
     }
 
+    /// Takes the group and the epoch of an authentic message whose sender isn't a member.
+    pub fn note_outsider(&mut self, group: GroupId, epoch: u32) {
+        let is_alone = self.status == Status::Normal && self.members.is_alone();
+        if is_alone && group == self.group && epoch > self.epoch.number {
+            self.later_epoch = Some(epoch);
+        }
+    }
+
+    /// A group of one begins its next epoch itself. So a later epoch shows that this replica runs on an old copy of its directory.
+    pub(in crate::replica) fn stops_as_old_copy(&mut self) -> bool {
+        let Some(epoch) = self.later_epoch.take() else {
+            return false;
+        };
+        self.out.unfit(alloc::format!(
+            "its state directory is an old copy: it knows epoch {}, in which it was the only member, and the group is in epoch \
+             {epoch}. The group lacks the writes that this replica has taken since its start. Move the directory away, and start \
+             this replica with an empty one and the group's present configuration",
+            self.epoch.number
+        ));
+        true
+    }
+
     fn address_of(&self, replica: ReplicaId) -> Option<&String> {
         let used = self.addresses.as_ref();
         let used = used.and_then(|all| all.get(replica.index()));

@@ -6,6 +6,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::epoch::{Member, Standing};
 use crate::ids::{Digest, MAX_REPLICAS, OpNumber, ReplicaId, Time, UnixTime};
 use crate::message::{Hello, StateDigests};
 use crate::pieces::Pieces;
@@ -59,6 +60,25 @@ impl<S: StateMachine> Replica<S> {
     /// Whether a majority agrees on another state than this replica's.
     pub(in crate::replica) fn is_outvoted(&self) -> bool {
         !self.comparison.outvoted_by.is_empty()
+    }
+
+    /// Refuses members among whose voters the outvoted replicas would be the majority.
+    pub(in crate::replica) fn keeps_majoritys_state(
+        &self,
+        members: &[Member],
+    ) -> Result<(), String> {
+        let Some(found) = self.comparison.found.as_ref().filter(|it| it.majority) else {
+            return Ok(());
+        };
+        let voters = members.iter().filter(|it| it.standing == Standing::Voter);
+        let mut outvoted = (voters.clone()).filter(|it| found.replicas.contains(&it.replica));
+        match outvoted.nth(voters.count() / 2) {
+            None => Ok(()),
+            Some(member) => Err(alloc::format!(
+                "the state of replica {} differs from the majority's, which would be lost; wait until it has fetched that state",
+                member.replica
+            )),
+        }
     }
 
     fn compares(&self) -> bool {
@@ -191,6 +211,9 @@ impl<S: StateMachine> Replica<S> {
             (Some(_), Some(found)) if changed && outvoted.is_some() => {
                 self.out.warn(describe(found, own));
             }
+            (Some(_), None) if self.is_outvoted() && self.support() == 0 => self.out.warn(
+                "this replica's state differs from that of the former voters; it is the only voter now, so the group has its state",
+            ),
             (Some(_), None) => self.out.warn("the state digests no longer differ"),
             _ => {}
         }
