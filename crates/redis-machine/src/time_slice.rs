@@ -11,7 +11,7 @@ const LENGTH: Duration = Duration::from_millis(1);
 pub struct TimeSlice {
     clock: Cell<Option<fn() -> Duration>>,
     used: Cell<Duration>,
-    was_used_up: Cell<bool>,
+    last: Cell<Duration>,
 }
 
 impl TimeSlice {
@@ -29,13 +29,19 @@ impl TimeSlice {
 
     /// Begins the next slice.
     pub fn renew(&self) {
-        self.was_used_up.set(self.used.take() >= LENGTH);
+        self.last.set(self.used.take());
+    }
+
+    /// The time that ops took in the slice before this one.
+    #[must_use]
+    pub fn last(&self) -> Duration {
+        self.last.get()
     }
 
     /// Whether ops may be waiting for their turn, so that the replica must not sleep.
     #[must_use]
     pub fn has_yielded(&self) -> bool {
-        self.was_used_up.get() || self.is_used_up()
+        self.last() >= LENGTH || self.is_used_up()
     }
 
     pub(crate) fn is_used_up(&self) -> bool {

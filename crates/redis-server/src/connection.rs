@@ -365,7 +365,7 @@ impl Connection {
             self.held = Some(found);
             return false;
         }
-        let joins = matches!(route, Ok((_, _, Route::Batch)));
+        let joins = matches!(route, Ok((_, _, Route::Batch))) && !self.fills_op(service);
         if self.is_gathering() && !(joins && self.is_request_short()) {
             let Some(lease) = joins.then(|| self.room_for(service, words)).flatten() else {
                 // Answers keep the order of the commands.

@@ -20,6 +20,7 @@ pub mod cluster;
 mod connection;
 mod group;
 pub mod net;
+mod op_size;
 pub mod protocol;
 mod pubsub;
 mod request;

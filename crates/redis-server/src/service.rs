@@ -21,6 +21,7 @@ use electrode_vr::Time;
 use crate::clients::{Clients, Identity};
 use crate::cluster::Plan;
 use crate::connection::Connection;
+use crate::op_size::OpSize;
 use crate::pubsub::Hub;
 use crate::request::RequestPool;
 use crate::room::Room;
@@ -168,6 +169,7 @@ pub(crate) struct Service {
     pub(crate) blocked: Arc<Room>,
     /// The size of ops with long values that the link carries in time, in bytes.
     pub(crate) bulk_bytes: usize,
+    pub(crate) op_size: OpSize,
     pub(crate) statistics: Statistics,
     pub(crate) requests: RequestPool,
     /// The clients that have sent MONITOR.
@@ -212,6 +214,7 @@ impl Service {
             statistics: Statistics::default(),
             requests: RequestPool::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
+            op_size: OpSize::default(),
             monitors: BTreeSet::new(),
             now: Time(0),
             longer_scripts: 0,

@@ -230,7 +230,7 @@ pub(super) fn may_follow(place: Place, route: Route) -> bool {
 
 impl Connection {
     /// Whether the outcome of what is under way changes nothing but the output.
-    fn takes_followers(&self) -> bool {
+    pub(super) fn takes_followers(&self) -> bool {
         let is_plain = match &self.purpose {
             None | Some(Purpose::Answers) => true,
             Some(Purpose::Transaction(queued)) => queued.is_plain(),

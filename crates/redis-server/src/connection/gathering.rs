@@ -1,5 +1,7 @@
 //! How many commands of a pipeline make one request.
 
+use electrode_store::level;
+
 use super::{BATCH_BYTES, Connection};
 use crate::room::Lease;
 use crate::service::Service;
@@ -24,6 +26,14 @@ impl Connection {
     /// Whether the command that was just parsed joins the request without further room.
     pub(super) fn is_request_short(&self) -> bool {
         self.request.commands.list().bytes() < BATCH_BYTES && !self.parser.holds_room()
+    }
+
+    /// Whether the request has as many commands as an op should. The rest of a pipeline follows it without waiting.
+    pub(super) fn fills_op(&self, service: &Service) -> bool {
+        self.request.commands.list().len() >= service.op_size.commands()
+            && self.request.writes()
+            && service.level >= Some(level::CHAINS)
+            && self.takes_followers()
     }
 
     /// By how much the request's buffer grows for the next command. A pipeline would be copied each time that it doubles.

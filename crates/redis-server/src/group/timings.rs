@@ -47,8 +47,14 @@ impl Timings {
     pub(super) fn count_ops(&mut self, service: &mut Service) {
         let machine = service.machine.clone();
         let (mut store, mut own) = (machine.store_mut(), None::<(u64, Vec<u64>)>);
+        let mut commands = 0;
         for lap in store.stopwatch().take() {
             show_calls(service, &lap);
+            commands += if lap.is_in_script {
+                0
+            } else {
+                lap.calls as usize
+            };
             own = own.filter(|(seed, _)| *seed == lap.seed).or_else(|| {
                 let at = self.sent.iter().rposition(|(seed, _)| *seed == lap.seed)?;
                 self.sent.remove(at)
@@ -63,6 +69,7 @@ impl Timings {
                     .log_slow(id.and_then(|id| service.hub.clients.get(*id)), lap);
             }
         }
+        (service.op_size).observe(commands, machine.time_slice().last());
     }
 }
 

@@ -13,6 +13,7 @@ use electrode_vr::rules::{Rule, kept};
 
 use super::{Front, MANY_CLIENTS, MS};
 use crate::connection::LONG_COMMAND;
+use crate::op_size::OpSize;
 use crate::pubsub::{AT_ONCE, Item, Notice};
 use crate::request::{self, Contents, Outcome, Request};
 
@@ -30,9 +31,6 @@ const SLOW: u64 = 10 * MS;
 /// part of the memory for clients.
 const MOST_OPS: usize = 52;
 const OF_MEMORY: usize = 4;
-
-/// Requests are put together up to so many commands, since nothing interrupts an op. The store ends an op after about four times as many.
-const OP_COMMANDS: usize = 1024;
 
 /// So many bytes of a request's control record cost as much as a command.
 const NOTICE_BYTES: usize = 16;
@@ -130,8 +128,9 @@ pub(super) struct Op {
     gaps: Vec<(usize, Sent)>,
     gap_bytes: usize,
     units: Vec<Sent>,
-    /// The number of its commands, and the bytes up to which it takes requests.
+    /// The number of its commands, and the commands and bytes up to which it takes requests.
     commands: usize,
+    most_commands: usize,
     most: usize,
     /// Whether its units name their senders, and the last one that was named.
     names_senders: bool,
@@ -139,7 +138,7 @@ pub(super) struct Op {
 }
 
 impl Op {
-    fn new(header: Header, level: u32) -> Op {
+    fn new(header: Header, level: u32, size: OpSize) -> Op {
         let mut bytes = Vec::with_capacity(256);
         bytes.resize(Header::BYTES, 0);
         Op {
@@ -149,6 +148,7 @@ impl Op {
             gap_bytes: 0,
             units: Vec::new(),
             commands: 0,
+            most_commands: size.commands(),
             most: GATHERED_BYTES,
             names_senders: level >= level::FINGERPRINTS && kept(Rule::UsersConfirmedFirst),
             sender: None,
@@ -164,7 +164,7 @@ impl Op {
         let commands = request.commands.list();
         self.units.is_empty()
             || (self.len() + commands.bytes() <= self.most
-                && self.commands + commands.len() <= OP_COMMANDS)
+                && self.commands + commands.len() <= self.most_commands)
     }
 
     pub(super) fn push(&mut self, mut unit: Unit<'_>, sender: Fingerprint, sent: Sent) {
@@ -384,7 +384,11 @@ impl Front {
     }
 
     fn send_batch(&mut self, lane: Lane) {
-        let mut op = Op::new(context!(self).header(), self.standing.level);
+        let mut op = Op::new(
+            context!(self).header(),
+            self.standing.level,
+            self.service.op_size,
+        );
         if lane == Lane::Plain {
             // It comes before later requests of the same clients.
             let items = self.service.hub.peers.next_items();

@@ -1,6 +1,7 @@
 //! Client-side caching (CLIENT TRACKING): which clients have to hear that a key has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use crate::clients::{Clients, Message, Order};
@@ -25,8 +26,8 @@ pub(crate) struct Tracker {
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
     pub(crate) trackers: BTreeMap<u64, Tracker>,
-    /// Those in broadcast mode.
-    broadcast: BTreeSet<u64>,
+    /// Those in broadcast mode, by their prefixes.
+    broadcast: BTreeMap<Vec<u8>, BTreeSet<u64>>,
     /// The clients that have read each key since it last changed. As in Redis, the database doesn't count.
     keys: BTreeMap<Vec<u8>, BTreeSet<u64>>,
     bytes: usize,
@@ -40,15 +41,22 @@ impl Tracking {
     }
 
     pub(crate) fn start(&mut self, client: u64, tracker: Tracker) {
-        if !tracker.prefixes.is_empty() {
-            self.broadcast.insert(client);
+        for prefix in &tracker.prefixes {
+            let clients = self.broadcast.entry(prefix.clone()).or_default();
+            clients.insert(client);
         }
         self.trackers.insert(client, tracker);
     }
 
     pub(crate) fn stop(&mut self, client: u64) {
-        self.trackers.remove(&client);
-        self.broadcast.remove(&client);
+        for prefix in self.trackers.remove(&client).unwrap_or_default().prefixes {
+            if let Some(clients) = self.broadcast.get_mut(&prefix)
+                && clients.remove(&client)
+                && clients.is_empty()
+            {
+                self.broadcast.remove(&prefix);
+            }
+        }
         if self.trackers.is_empty() {
             self.forget_keys();
         }
@@ -63,7 +71,7 @@ impl Tracking {
 
     /// Tells a client that it can't cache what it has read of a key.
     pub(crate) fn refuse(&self, client: u64, key: &[u8], clients: &mut Clients) {
-        (self.trackers.get(&client)).inspect(|tracker| tracker.send(Some(key), clients));
+        (self.trackers.get(&client)).inspect(|tracker| tracker.send(Some(key.into()), clients));
     }
 
     /// A client is about to read a key, or has read it.
@@ -83,24 +91,40 @@ impl Tracking {
 
     pub(super) fn invalidate(&mut self, key: &[u8], clients: &mut Clients) {
         self.invalidate_readers(key, clients);
-        for tracker in self.broadcast.iter().filter_map(|id| self.trackers.get(id)) {
-            if tracker
-                .prefixes
-                .iter()
-                .any(|prefix| key.starts_with(prefix))
-            {
-                tracker.send(Some(key), clients);
+        let matching = self.with_prefix_of(key);
+        let mut shared = None;
+        for tracker in matching.iter().filter_map(|id| self.trackers.get(id)) {
+            let key = shared.get_or_insert_with(|| Rc::from(key));
+            tracker.send(Some(Rc::clone(key)), clients);
+        }
+    }
+
+    /// The clients in broadcast mode that hear of this key, each once. Each lookup shortens the part of the key that can match.
+    fn with_prefix_of(&self, key: &[u8]) -> Vec<u64> {
+        let (mut found, mut longest) = (Vec::new(), Some(key.len()));
+        while let Some(length) = longest
+            && let bounds = (Bound::Unbounded, Bound::Included(&key[..length]))
+            && let Some((prefix, ids)) = self.broadcast.range::<[u8], _>(bounds).next_back()
+        {
+            let common = prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
+            longest = Some(common);
+            if common == prefix.len() {
+                found.extend(ids);
+                longest = common.checked_sub(1);
             }
         }
+        found.sort_unstable();
+        found.dedup();
+        found
     }
 
     fn invalidate_readers(&mut self, key: &[u8], clients: &mut Clients) {
         for reader in self.keys.remove(key).unwrap_or_default() {
             self.bytes -= key.len() + LINE_BYTES;
             if let Some(tracker) = self.trackers.get(&reader)
-                && !self.broadcast.contains(&reader)
+                && tracker.prefixes.is_empty()
             {
-                tracker.send(Some(key), clients);
+                tracker.send(Some(key.into()), clients);
             }
         }
     }
@@ -128,10 +152,42 @@ impl Tracking {
 }
 
 impl Tracker {
-    fn send(&self, key: Option<&[u8]>, clients: &mut Clients) {
+    fn send(&self, key: Option<Rc<[u8]>>, clients: &mut Clients) {
         match clients.get(self.target) {
-            Some(_) => clients.send(self.target, Message::Invalidated(key.map(Rc::from))),
+            Some(_) => clients.send(self.target, Message::Invalidated(key)),
             None => clients.send(self.client, Message::RedirectBroken(self.target)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+
+    #[test]
+    fn the_index_of_prefixes_finds_what_a_search_of_all_trackers_finds() {
+        let (mut tracking, mut random) = (Tracking::default(), SplitMix64(1));
+        let word = |random: &mut SplitMix64| -> Vec<u8> {
+            let letters =
+                (0..random.next() % 6).map(|_| [0, b'a', 255][random.next() as usize % 3]);
+            letters.collect()
+        };
+        for _ in 0..5000 {
+            let client = random.next() % 20;
+            let mut tracker = tracking.trackers.get(&client).cloned().unwrap_or_default();
+            tracker.prefixes.push(word(&mut random));
+            match random.next() % 3 {
+                0 => tracking.stop(client),
+                _ => tracking.start(client, tracker),
+            }
+            let key = word(&mut random);
+            let hears = |it: &Tracker| it.prefixes.iter().any(|prefix| key.starts_with(prefix));
+            let all = tracking.trackers.iter().filter(|(_, it)| hears(it));
+            assert!(all.map(|(id, _)| *id).eq(tracking.with_prefix_of(&key)));
+        }
+        (0..20).for_each(|client| tracking.stop(client));
+        assert!(tracking.broadcast.is_empty());
     }
 }

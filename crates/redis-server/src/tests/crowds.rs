@@ -1,5 +1,8 @@
 //! Many subscriptions and many blocked clients: no step visits all of them.
 
+use std::cell::RefCell;
+use std::time::Duration;
+
 use electrode_redis_machine::{Machine, Workers};
 use electrode_store::Kv;
 use electrode_store::watch::Event;
@@ -202,4 +205,53 @@ fn control_records_do_not_pile_up_while_the_group_is_down() {
     lab.is_broken = false;
     (0..3).for_each(|_| lab.wait(20_000));
     assert!(lab.front.service().hub.waiters.is_empty());
+}
+
+thread_local! {
+    /// A store, the microseconds that each of its new keys takes, and its number of keys at each reading of the clock.
+    static TIMED: RefCell<Option<(Machine, u64, Vec<usize>)>> = const { RefCell::new(None) };
+}
+
+fn clock_of_keys() -> Duration {
+    TIMED.with_borrow_mut(|timed| {
+        let (machine, micros, readings) = timed.as_mut().unwrap();
+        let keys = machine.store().len();
+        readings.push(keys);
+        Duration::from_micros(*micros * keys as u64)
+    })
+}
+
+#[test]
+fn ops_get_shorter_while_commands_are_slow_and_keep_their_order() {
+    for clients in [1, 40] {
+        let mut lab = large_lab();
+        let streams: Vec<_> = (0..clients).map(|_| lab.connect()).collect();
+        let mut last = 0;
+        for (micros, most) in [(10, 150), (0, 1024), (100, 64), (3, 500)] {
+            TIMED.set(Some((lab.machine.clone(), micros, Vec::new())));
+            lab.machine.time_slice().set_clock(clock_of_keys);
+            // The first pipelines were parsed for the earlier size.
+            for is_measured in [false, false, false, true] {
+                TIMED.with_borrow_mut(|timed| timed.as_mut().unwrap().2.clear());
+                let numbers = last + 1..=last + 2400 / clients;
+                last = *numbers.end();
+                for (at, stream) in streams.iter().enumerate() {
+                    let set = |number| format!("set {at}:{number} 1\r\n");
+                    let mut input: String = numbers.clone().map(set).collect();
+                    input += &format!("get {at}:{last}\r\n");
+                    stream.send(input.as_bytes());
+                }
+                lab.settle();
+                let replies = "+OK\r\n".repeat(2400 / clients) + "$1\r\n1\r\n";
+                assert!(streams.iter().all(|it| it.take() == replies.as_bytes()));
+                let readings = TIMED.with_borrow(|timed| timed.as_ref().unwrap().2.clone());
+                let longest = readings.windows(2).map(|it| it[1] - it[0]).max().unwrap();
+                assert!(
+                    !is_measured || (most / 2..=most * 9 / 8).contains(&longest),
+                    "{clients} clients, {micros} µs: {longest}"
+                );
+            }
+        }
+        TIMED.take();
+    }
 }
