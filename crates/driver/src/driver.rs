@@ -137,6 +137,8 @@ pub struct Driver<S: StateMachine> {
     held: VecDeque<Received>,
     /// More of the log may be durable than the core was told.
     disk_rang: bool,
+    /// The next turn only executes ops (protocol.md, rule 38).
+    only_executes: bool,
     /// The buffer for the core's effects; empty between steps.
     fresh: Vec<Effect>,
     /// Acks read from the quorum slots that the core hasn't been given yet.
@@ -225,6 +227,7 @@ impl<S: StateMachine> Driver<S> {
             gate: None,
             held: VecDeque::new(),
             disk_rang: false,
+            only_executes: false,
             fresh: Vec::new(),
             slots: Vec::new(),
             plain: Vec::new(),
@@ -253,6 +256,9 @@ impl<S: StateMachine> Driver<S> {
         self.recall(system)?;
         if self.gate.is_some() && !self.pass_gate(system, ready)? {
             return Ok(());
+        }
+        if self.only_executes {
+            return self.execute_backlog(system);
         }
         let mut readable = ready.socket;
         for round in 1..=ROUNDS {
@@ -300,6 +306,28 @@ impl<S: StateMachine> Driver<S> {
             }
         }
         self.note_turn(system);
+        self.only_executes = self.gate.is_none() && self.core.is_behind_in_execution();
+        Ok(())
+    }
+
+    /// Whether the next turn leaves all messages where they are.
+    #[must_use]
+    pub fn only_executes(&self) -> bool {
+        self.only_executes
+    }
+
+    /// A turn without messages and timers. The front serves its clients between two of them.
+    fn execute_backlog<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+        let before = self.core.commit();
+        self.now = system.now();
+        self.door.set_now(self.now);
+        self.exchange_for_leases(system);
+        self.step(system, Input::Flush)?;
+        system.flush(&mut self.door);
+        let has_progressed = self.core.commit() > before && self.gate.is_none();
+        self.only_executes = has_progressed && self.core.is_behind_in_execution();
+        // The next ordinary turn must not wait for an event that has been reported already.
+        self.ring_left = true;
         Ok(())
     }
 

@@ -29,12 +29,14 @@ impl OpSize {
     }
 
     /// The ops of one step had so many commands, and took so long. The thread may have lost its processor meanwhile,
-    /// so one step at most halves the number.
+    /// so one step at most halves the number. It grows slowly, since only some ops remove expired keys.
     pub(crate) fn observe(&mut self, commands: usize, time: Duration) {
         if commands >= LEAST_TIMED {
             let fitting = (TARGET.as_nanos() * commands as u128).checked_div(time.as_nanos());
             let fitting = fitting.and_then(|it| usize::try_from(it).ok());
-            let limited = fitting.unwrap_or(MOST).clamp(self.0 / 2, self.0 * 2);
+            let limited = fitting
+                .unwrap_or(MOST)
+                .clamp(self.0 / 2, self.0 + self.0 / 4);
             self.0 = limited.clamp(FEWEST, MOST);
         }
     }

@@ -514,8 +514,8 @@ impl<'m> Process<'m> {
         if ready.has(Source::Promise) {
             self.linux.keeper.silence();
         }
-        let has_messages =
-            (self.linux).poll_streams(self.driver.door(), ready.has(Source::Streams));
+        let has_messages = !self.driver.only_executes()
+            && (self.linux).poll_streams(self.driver.door(), ready.has(Source::Streams));
         let for_driver = electrode_driver::Ready {
             socket: ready.has(Source::Socket) || has_messages,
             disk: ready.has(Source::Disk) || ready.has(Source::Promise),

@@ -365,7 +365,8 @@ impl Process {
     pub(crate) fn turn(&mut self, around: &mut Surroundings<'_>, ready: Ready) -> Result<(), End> {
         let equipment = &mut self.equipment;
         let mut system = Simulated { around, equipment };
-        let socket = system.poll_streams(self.driver.door()) || ready.socket;
+        let has_messages = !self.driver.only_executes() && system.poll_streams(self.driver.door());
+        let socket = has_messages || ready.socket;
         self.driver.turn(&mut system, Ready { socket, ..ready })?;
         match &mut self.port {
             Some(port) => self.driver.serve(&mut system, &mut **port),

@@ -1,10 +1,11 @@
 //! The allocator, and the return of freed memory to the system. mimalloc does that only inside its calls, and an idle replica makes few.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use electrode::without_signals;
 use mimalloc::MiMalloc;
@@ -13,6 +14,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// The replica's thread does its part in one of so many periods.
 const PERIODS: u64 = 3;
+
+/// While another thread frees large data, it does its part after this time, and after so many times as long as it took.
+/// That part visits each freed block, so it would take 40 ms at once for ten million keys.
+const WHILE_FREEING: (Duration, u32) = (Duration::from_millis(10), 4);
 
 /// mimalloc's option `purge_delay`, which the crate doesn't name, and its milliseconds. After them any thread that frees
 /// memory returns it, so they are more than a period.
@@ -84,6 +89,19 @@ pub(super) fn return_freed_memory() -> io::Result<()> {
 
 /// For the replica's thread: only it can release its pages that another thread has emptied.
 pub(super) fn release_pages() {
+    thread_local!(static NEXT: Cell<Option<Instant>> = const { Cell::new(None) });
+    let next = NEXT.take();
+    if electrode_store::lazy_free::pending() > 0 {
+        let start = Instant::now();
+        if next.is_some_and(|next| next <= start) {
+            collect(false);
+        }
+        let rest = || WHILE_FREEING.0.max(start.elapsed() * WHILE_FREEING.1);
+        NEXT.set(
+            next.filter(|next| *next > start)
+                .or_else(|| Some(Instant::now() + rest())),
+        );
+    }
     if IS_DUE.load(Ordering::Relaxed) {
         IS_DUE.store(false, Ordering::Relaxed);
         collect(false);

@@ -231,7 +231,7 @@ fn ops_get_shorter_while_commands_are_slow_and_keep_their_order() {
             TIMED.set(Some((lab.machine.clone(), micros, Vec::new())));
             lab.machine.time_slice().set_clock(clock_of_keys);
             // The first pipelines were parsed for the earlier size.
-            for is_measured in [false, false, false, true] {
+            for is_measured in (0..16).map(|round| round == 15) {
                 TIMED.with_borrow_mut(|timed| timed.as_mut().unwrap().2.clear());
                 let numbers = last + 1..=last + 2400 / clients;
                 last = *numbers.end();

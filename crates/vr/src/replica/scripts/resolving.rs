@@ -15,8 +15,11 @@ use crate::status::Status;
 /// How often a busy state machine is polled, in nanoseconds.
 const POLL: u64 = 1_000_000;
 
-/// A backup yields only while so few committed ops wait. A slow one would otherwise fall behind without a bound.
+/// With more committed ops waiting, a backup that yields should take no input. A slow one would otherwise fall behind.
 const YIELDED_OPS: u64 = 16;
+
+/// With more than these it no longer yields, whatever its driver does.
+const MOST_YIELDED_OPS: u64 = 1024;
 
 /// Whether the state machine gets this entry as a session's op.
 pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
@@ -89,13 +92,28 @@ impl<S: StateMachine> Replica<S> {
         if self.status != Status::Normal || !is_request(entry) || op <= self.primary.confirmed {
             return false;
         }
-        let waiting = self.learned_commit.min(self.log.op()).0 - self.commit.0;
-        if (waiting <= YIELDED_OPS || self.is_primary()) && self.machine.should_yield() {
+        let may_yield = self.waiting_ops() <= MOST_YIELDED_OPS || self.is_primary();
+        if may_yield && self.machine.should_yield() {
             return true;
         }
         let context = { self.clock }.execute(op, entry);
         let context = context.at_level(self.level_of(op));
         !self.machine.is_ready(&context, &entry.op)
+    }
+
+    fn waiting_ops(&self) -> u64 {
+        (self.learned_commit.min(self.log.op()).0).saturating_sub(self.commit.0)
+    }
+
+    /// Whether this backup has yielded with many committed ops left. Its driver should then give it only
+    /// [`crate::Input::Flush`], so that its primary waits for it.
+    #[must_use]
+    pub fn is_behind_in_execution(&self) -> bool {
+        self.paused
+            && self.status == Status::Normal
+            && !self.is_primary()
+            && self.waiting_ops() > YIELDED_OPS
+            && self.machine.should_yield()
     }
 
     /// Whether so many committed ops wait behind a paused one that a backup with a memory limit takes no more.
