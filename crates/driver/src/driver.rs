@@ -52,6 +52,9 @@ const SKIPPED: u64 = MS / 2;
 /// Rounds of one turn (acks that bring Prepares that bring acks) before the socket is looked at
 /// again.
 const ROUNDS: usize = 32;
+
+/// A backup that is behind takes input again after so many turns without progress. One may come before its time slice is renewed.
+const EXECUTING_TURNS: u8 = 2;
 /// Datagrams that are received at once.
 pub const BATCH: usize = 64;
 
@@ -137,8 +140,8 @@ pub struct Driver<S: StateMachine> {
     held: VecDeque<Received>,
     /// More of the log may be durable than the core was told.
     disk_rang: bool,
-    /// The next turn only executes ops (protocol.md, rule 38).
-    only_executes: bool,
+    /// So many further turns only execute ops, unless one of them makes progress (protocol.md, rule 38).
+    executing_turns: u8,
     /// The buffer for the core's effects; empty between steps.
     fresh: Vec<Effect>,
     /// Acks read from the quorum slots that the core hasn't been given yet.
@@ -227,7 +230,7 @@ impl<S: StateMachine> Driver<S> {
             gate: None,
             held: VecDeque::new(),
             disk_rang: false,
-            only_executes: false,
+            executing_turns: 0,
             fresh: Vec::new(),
             slots: Vec::new(),
             plain: Vec::new(),
@@ -257,7 +260,7 @@ impl<S: StateMachine> Driver<S> {
         if self.gate.is_some() && !self.pass_gate(system, ready)? {
             return Ok(());
         }
-        if self.only_executes {
+        if self.only_executes() {
             return self.execute_backlog(system);
         }
         let mut readable = ready.socket;
@@ -306,14 +309,19 @@ impl<S: StateMachine> Driver<S> {
             }
         }
         self.note_turn(system);
-        self.only_executes = self.gate.is_none() && self.core.is_behind_in_execution();
+        self.plan_execution(EXECUTING_TURNS);
         Ok(())
     }
 
     /// Whether the next turn leaves all messages where they are.
     #[must_use]
     pub fn only_executes(&self) -> bool {
-        self.only_executes
+        self.executing_turns > 0
+    }
+
+    fn plan_execution(&mut self, turns: u8) {
+        let is_behind = self.gate.is_none() && self.core.is_behind_in_execution();
+        self.executing_turns = if is_behind { turns } else { 0 };
     }
 
     /// A turn without messages and timers. The front serves its clients between two of them.
@@ -324,8 +332,10 @@ impl<S: StateMachine> Driver<S> {
         self.exchange_for_leases(system);
         self.step(system, Input::Flush)?;
         system.flush(&mut self.door);
-        let has_progressed = self.core.commit() > before && self.gate.is_none();
-        self.only_executes = has_progressed && self.core.is_behind_in_execution();
+        self.plan_execution(match self.core.commit() > before {
+            true => EXECUTING_TURNS,
+            false => self.executing_turns - 1,
+        });
         // The next ordinary turn must not wait for an event that has been reported already.
         self.ring_left = true;
         Ok(())

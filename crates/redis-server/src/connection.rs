@@ -365,7 +365,8 @@ impl Connection {
             self.held = Some(found);
             return false;
         }
-        let joins = matches!(route, Ok((_, _, Route::Batch))) && !self.fills_op(service);
+        let joins = matches!(route, Ok((_, place, Route::Batch))
+            if !(self.fills_op(service) && chain::may_follow(place, Route::Batch)));
         if self.is_gathering() && !(joins && self.is_request_short()) {
             let Some(lease) = joins.then(|| self.room_for(service, words)).flatten() else {
                 // Answers keep the order of the commands.

@@ -28,7 +28,7 @@ impl Connection {
         self.request.commands.list().bytes() < BATCH_BYTES && !self.parser.holds_room()
     }
 
-    /// Whether the request has as many commands as an op should. The rest of a pipeline follows it without waiting.
+    /// Whether the request has as many commands as an op should, and can have followers.
     pub(super) fn fills_op(&self, service: &Service) -> bool {
         self.request.commands.list().len() >= service.op_size.commands()
             && self.request.writes()

@@ -540,6 +540,11 @@ impl<S: StateMachine> Replica<S> {
             }
             return;
         }
+        // A former member may have joined again.
+        self.note_outsider(self.group, epoch.number);
+        if self.later_epoch.is_some() {
+            return;
+        }
         if self.status != Status::Starting && self.is_superseded_in(&epoch) {
             return;
         }

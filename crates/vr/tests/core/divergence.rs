@@ -169,16 +169,16 @@ fn idle_group() -> (Group, u64) {
 }
 
 #[test]
-fn rule_33_no_change_makes_outvoted_replicas_the_majority() {
+fn rule_33_a_change_leaves_outvoted_replicas_a_minority() {
     let (mut group, op) = idle_group();
     let (from, message) = (ReplicaId(2), report(0, op, 5));
     group.give(0, Input::Message { from, message });
-    let refused = group.ask(&[(0, Standing::Learner), (2, Standing::Voter)]);
+    let refused = group.ask(&[(0, Standing::Voter), (2, Standing::Voter)]);
     assert!(
         matches!(&refused, Some(GroupReply::NotYet(why)) if why.contains("replica 2 differs")),
         "{refused:?}"
     );
-    group.change(&[(0, Standing::Voter), (2, Standing::Voter)]);
+    group.change(&[(0, Standing::Voter), (1, Standing::Voter)]);
 }
 
 #[test]

@@ -142,6 +142,23 @@ fn rule_28_a_group_of_one_stops_when_it_hears_of_a_later_epoch_of_its_own() {
 }
 
 #[test]
+fn rule_28_a_former_member_that_has_joined_again_stops_an_old_copy() {
+    let [mut copy, mut grown] = [(); 2].map(|()| {
+        let mut group = Group::of(2);
+        group.change(&[(0, Voter)]);
+        group.pass(300);
+        group
+    });
+    grown.change(&[(0, Voter), (1, Learner)]);
+    grown.join(1);
+    grown.pass(1500);
+    grown.change(&[(0, Voter), (1, Voter)]);
+    copy.up.insert(1, grown.up.remove(&1).unwrap());
+    copy.pass(1500);
+    assert!(!copy.up.contains_key(&0), "{}", copy.describe());
+}
+
+#[test]
 fn rule_28_a_replica_that_was_away_for_some_epochs_is_told_and_comes_back() {
     let mut group = Group::of(5);
     group.works();

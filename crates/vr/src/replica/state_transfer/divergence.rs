@@ -62,7 +62,7 @@ impl<S: StateMachine> Replica<S> {
         !self.comparison.outvoted_by.is_empty()
     }
 
-    /// Refuses members among whose voters the outvoted replicas would be the majority.
+    /// Refuses members among whose voters the outvoted replicas would be half or more. No repair starts without a majority.
     pub(in crate::replica) fn keeps_majoritys_state(
         &self,
         members: &[Member],
@@ -72,10 +72,10 @@ impl<S: StateMachine> Replica<S> {
         };
         let voters = members.iter().filter(|it| it.standing == Standing::Voter);
         let mut outvoted = (voters.clone()).filter(|it| found.replicas.contains(&it.replica));
-        match outvoted.nth(voters.count() / 2) {
+        match outvoted.nth(voters.count().saturating_sub(1) / 2) {
             None => Ok(()),
             Some(member) => Err(alloc::format!(
-                "the state of replica {} differs from the majority's, which would be lost; wait until it has fetched that state",
+                "the state of replica {} differs from the majority's, and no majority would be left; wait until it has fetched that state, or remove it first",
                 member.replica
             )),
         }
