@@ -110,10 +110,10 @@ fn rule_38_a_backup_with_a_memory_limit_also_pauses_in_the_log_with_which_it_joi
 #[test]
 fn rule_38_a_backup_that_yields_asks_for_no_input_and_its_backlog_is_bounded() {
     let mut backup = bench(0, 1);
-    for (op, entry) in (1..).zip(entries(&[TIRING; 1100])) {
+    for (op, entry) in (1..).zip(entries(&[TIRING; 300])) {
         backup.hear(0, prepare(0, op, op - 1, vec![entry]).into());
         backup.hear(0, commit(0, op));
-        assert_eq!(backup.shows().commit.0, op.saturating_sub(1024).max(1));
+        assert_eq!(backup.shows().commit.0, op.saturating_sub(256).max(1));
         assert_eq!(backup.replica.is_behind_in_execution(), op > 17);
     }
 }

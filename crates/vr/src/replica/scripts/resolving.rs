@@ -18,8 +18,8 @@ const POLL: u64 = 1_000_000;
 /// With more committed ops waiting, a backup that yields should take no input. A slow one would otherwise fall behind.
 const YIELDED_OPS: u64 = 16;
 
-/// With more than these it no longer yields, whatever its driver does.
-const MOST_YIELDED_OPS: u64 = 1024;
+/// With more than these it no longer yields, whatever its driver does. Its kernel would soon be fenced for the long log.
+const MOST_YIELDED_OPS: u64 = 256;
 
 /// Whether the state machine gets this entry as a session's op.
 pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
