@@ -55,6 +55,7 @@ const ROUNDS: usize = 32;
 
 /// A backup that is behind takes input again after so many turns without progress. One may come before its time slice is renewed.
 const EXECUTING_TURNS: u8 = 2;
+
 /// Datagrams that are received at once.
 pub const BATCH: usize = 64;
 
