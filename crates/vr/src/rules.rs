@@ -350,8 +350,6 @@ rules! {
     ArrivingBytesAreProgress,
     /// A primary that decides ops doesn't resign, however long they queue.
     ResignsOnlyWithoutProgress,
-    /// The only voter keeps leading, whatever would make another primary resign.
-    OnlyVoterKeepsLeading,
     /// A client doesn't repeat a request that is on its way on a stream.
     RequestStreamedOnce,
     /// It repeats one that has arrived and gets no answer.

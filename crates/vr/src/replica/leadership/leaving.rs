@@ -61,7 +61,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether another replica has a vote, and so could lead. If none has, no reason to resign counts.
     pub(in crate::replica) fn may_resign(&self) -> bool {
-        self.support() > 0 || !kept(Rule::OnlyVoterKeepsLeading)
+        self.support() > 0
     }
 
     /// Resigns, after a fence.
