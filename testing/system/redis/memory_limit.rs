@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use electrode_lab::{MemoryLimit, root_or_skip};
+use electrode_lab::{MemoryLimit, patience, root_or_skip};
 use electrode_vr::SplitMix64;
 
 use super::harness::{Group, StopOnDrop};
@@ -105,7 +105,8 @@ fn a_cache_keeps_its_limit_with_checkpoints_a_recovery_and_values_that_grow() {
         let overwrites = std::iter::repeat_with(move || SMALL - random.next() % (SMALL / 2));
         let overwrites = overwrites.take_while(|_| !is_over.load(Ordering::Relaxed));
         scope.spawn(|| send(&group, "SET", overwrites, 100));
-        group.wait_ready();
+        // An unoptimised replica may need several attempts, until rule 41 gives it enough time to load the checkpoint.
+        electrode_lab::Group::wait_ready(&group, 5 * patience()).unwrap();
     });
     assert_peaks(&group, "a recovery beside overwrites");
 
