@@ -16,9 +16,6 @@ pub(crate) const PREVIOUS: &str = "e3db18ab";
 /// 0.3.0, whose clusters have users for each shard.
 const FIRST_CLUSTER: &str = "d73d0f3e";
 
-/// The first release, which the benchmark `clients` compares with.
-const FIRST: &str = "8659da8";
-
 /// Builds the replicas' binary and the chaos runner, and starts the runner with these arguments.
 pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
     // This profile has assertions and overflow checks, which find bugs and cost little.
@@ -27,33 +24,29 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<()> {
 
 /// The same for benchmarks, with the profile of packages.
 pub(crate) fn figures(arguments: &[OsString]) -> Result<()> {
-    let arguments = match arguments.iter().any(|argument| argument == "clients") {
-        true => with_baseline(arguments, FIRST, "release")?,
-        false => arguments.to_vec(),
-    };
-    build_and_run("electrode-bench", "dist", &arguments)
+    build_and_run("electrode-bench", "dist", arguments)
 }
 
 /// As [`run`], with groups that start on an earlier release and are upgraded under load.
 pub(crate) fn upgrade(arguments: &[OsString]) -> Result<()> {
-    run(&with_baseline(arguments, PREVIOUS, "ci")?)
+    run(&with_baseline(arguments)?)
 }
 
 /// Replaces `--baseline COMMIT` by `--other` and that commit's binary, unless `--other` is there.
-fn with_baseline(arguments: &[OsString], default: &str, profile: &str) -> Result<Vec<OsString>> {
+fn with_baseline(arguments: &[OsString]) -> Result<Vec<OsString>> {
     let mut arguments = arguments.to_vec();
-    let mut commit = default.to_owned();
+    let mut commit = PREVIOUS.to_owned();
     if let Some(at) = arguments.iter().position(|word| word == "--baseline") {
         let given = arguments.get(at + 1).and_then(|word| word.to_str());
         commit = given.unwrap_or_default().to_owned();
         ensure!(
             !commit.is_empty() && commit.bytes().all(|byte| byte.is_ascii_hexdigit()),
-            "--baseline: expected a commit's hash, such as {PREVIOUS} or {FIRST}"
+            "--baseline: expected a commit's hash, such as {PREVIOUS}"
         );
         arguments.drain(at..at + 2);
     }
     if !arguments.iter().any(|it| it == "--other" || it == "--help") {
-        arguments.extend(["--other".into(), release(&commit, profile)?.into()]);
+        arguments.extend(["--other".into(), release(&commit)?.into()]);
     }
     Ok(arguments)
 }
@@ -62,22 +55,22 @@ fn with_baseline(arguments: &[OsString], default: &str, profile: &str) -> Result
 pub(crate) fn provide_previous() -> Result<()> {
     for (name, commit) in [("previous", PREVIOUS), ("first-cluster", FIRST_CLUSTER)] {
         let path = target()?.join("releases").join(name);
-        std::fs::copy(release(commit, "ci")?, &path).with_context(|| path.display().to_string())?;
+        std::fs::copy(release(commit)?, &path).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }
 
 /// The binary of a commit. It is built from the history, once.
-pub(crate) fn release(commit: &str, profile: &str) -> Result<PathBuf> {
+pub(crate) fn release(commit: &str) -> Result<PathBuf> {
     let folder = target()?.join("releases").join(commit);
-    let binary = folder.join("target").join(profile).join("electrode");
+    let binary = folder.join("target/ci/electrode");
     if !binary.exists() {
         let tree = folder.join("tree");
         export(commit, &tree)?;
         let built = cargo()
             .current_dir(&tree)
             .env("CARGO_TARGET_DIR", folder.join("target"))
-            .args(["build", "--quiet", "--locked", "--profile", profile])
+            .args(["build", "--quiet", "--locked", "--profile", "ci"])
             .args(["--package", "electrode-cli"])
             .status()
             .context("starting cargo build")?;

@@ -80,7 +80,7 @@ edges! {
         "electrode-wire"
     ] never LOADERS;
     "electrode-bench" may [
-        "electrode-store", "electrode-client", "electrode-config", "electrode-lab", "electrode-load",
+        "electrode-store", "electrode-client", "electrode-lab", "electrode-load",
         "electrode-replica", "electrode-vr"
     ] never LOADERS;
     "electrode" may [

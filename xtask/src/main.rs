@@ -89,7 +89,7 @@ struct Chaos {}
 #[argh(subcommand, name = "upgrade")]
 struct Upgrade {}
 
-/// measure real groups: amplification, clients, disk, expiry, failover, gain, growth, keys, limit, loss, memory, mixed, overload, paper, production, reads, resync, sizes, skewed, state, store, zones (more: cargo xtask bench --help)
+/// measure real groups, for example with `production`, `memory` or `paper` (all figures: cargo xtask bench --help)
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "bench")]
 struct Figures {}

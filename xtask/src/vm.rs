@@ -129,7 +129,7 @@ pub(crate) fn run(arguments: &Vm) -> Result<()> {
         let archive = folder.join(format!("guest-{}.cpio", kernel.name));
         let upgrades = names.iter().any(|name| table[name]["previous"] == true);
         let previous = match &arguments.previous {
-            None if upgrades => Some(chaos::release(chaos::PREVIOUS, "ci")?),
+            None if upgrades => Some(chaos::release(chaos::PREVIOUS)?),
             given => given.clone(),
         };
         let previous = previous.as_deref();

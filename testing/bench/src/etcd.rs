@@ -2,11 +2,10 @@
 //! (`/dev/shm`), and its settings are its defaults.
 //! Clients use its own protocol, gRPC.
 
-use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use electrode_lab::Host;
 use electrode_load::Load;
 
@@ -20,9 +19,6 @@ const PEER_PORT: u16 = 2380;
 
 /// How long a client waits for an answer before it asks another member.
 const PATIENCE: Duration = Duration::from_secs(5);
-
-/// The counter of elections that a member has seen.
-const ELECTIONS: &str = "etcd_server_leader_changes_seen_total ";
 
 /// Its members.
 pub(crate) struct Etcd(Peers);
@@ -79,19 +75,6 @@ impl Etcd {
             body,
         }
     }
-
-    /// Elections since its start, as the member says that saw most of them.
-    pub(crate) fn elections(&self) -> Result<u64> {
-        let mut most = None;
-        for address in &self.0.addresses {
-            let Ok(text) = self.0.client.in_namespace(|| get(*address, "/metrics"))? else {
-                continue;
-            };
-            let counted = text.lines().find_map(|line| line.strip_prefix(ELECTIONS));
-            most = most.max(counted.and_then(|count| count.parse().ok()));
-        }
-        most.context("no member of etcd tells its elections")
-    }
 }
 
 /// One client, on a connection that it keeps.
@@ -142,15 +125,4 @@ fn connect(address: SocketAddr) -> std::io::Result<TcpStream> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_nodelay(true)?;
     Ok(stream)
-}
-
-/// A page with its head, on a connection that is closed behind it.
-fn get(address: SocketAddr, path: &str) -> Result<String> {
-    let mut connection = connect(address)?;
-    // A server of HTTP/1.0 sends no chunks.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    connection.write_all(request.as_bytes())?;
-    let mut text = String::new();
-    connection.read_to_string(&mut text)?;
-    Ok(text)
 }

@@ -1,21 +1,14 @@
 //! Benchmarks: real groups in different settings, measured alternately in one run, as a table. They
 //! assert nothing about time. Run by `cargo xtask bench NAME`.
 
-mod ballast;
-mod clients;
-mod disk;
 mod etcd;
-mod failover;
 mod grpc;
 mod loss;
 mod measured;
 mod network;
-mod overload;
 mod paper;
 mod peers;
 mod requests;
-mod sizes;
-mod state;
 mod store;
 mod table;
 
@@ -27,8 +20,6 @@ use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 use electrode_lab::Launch;
 
-pub use ballast::{SUBCOMMAND as REPLICA_WITH_BALLAST, replica_with_ballast};
-pub use state::resident_mib;
 use table::Table;
 
 /// The longest time that a setting is measured at once, in seconds: an hour.
@@ -47,82 +38,62 @@ type Measure = fn(&Options) -> Result<Table>;
 const FIGURES: &[(&str, Measure)] = &[
     ("amplification", store::footprint::measure_amplification),
     ("archive", store::moving::measure_archive),
-    ("clients", clients::measure),
     ("cluster", store::cluster::measure),
     ("commands", store::commands::measure),
-    ("disk", disk::measure),
-    ("expiry", store::footprint::measure_expiry),
-    ("failover", failover::measure),
     ("follow", store::moving::measure_follow),
     ("gain", store::gain::measure),
-    ("growth", store::measure_growth),
-    ("keys", store::zones::measure_keys),
     ("limit", store::footprint::measure_limit),
     ("links", store::links::measure),
     ("loss", loss::measure),
     ("memory", store::memory::measure),
-    ("mixed", store::mixed::measure),
-    ("overload", overload::measure),
     ("paper", paper::measure),
     ("pauses", store::production::faults::measure),
     ("production", store::production::measure),
     ("reads", store::reads::measure),
     ("requests", requests::measure),
     ("resync", store::resync::measure),
-    ("sizes", sizes::measure),
     ("skewed", store::skewed::measure),
     ("spec", store::spec::measure),
-    ("state", state::measure),
     ("store", store::measure),
-    ("suite", store::commands::measure_suite),
     ("tools", store::moving::measure_tools),
     ("zones", store::zones::measure),
 ];
 
-/// measure real groups in network namespaces. clients: one process with many requests in flight, beside the previous release;
-/// disk: on disk, one disk at a time takes 200 ms for a sync, and the primary's hangs; failover:
-/// kill -9 of the primary, 8 clients, with little memory and with much, plain and accelerated; loss: 5 % of all packets lost,
-/// values of 20 kB, 4 clients, against none lost; overload: four busy loops for each core, 32 clients, plain and accelerated, and etcd if it is installed;
-/// paper: the Electrode paper's evaluation, with a plot; also on real hosts;
+/// measure real groups in network namespaces.
 /// production: the manual's set-up beside Valkey; pauses: how long its writes wait when a replica stalls or dies;
-/// requests: one client's puts and gets, answered by the kernels alone, beside a group of one;
-/// sizes: values of 64 bytes to 4 KiB, plain and accelerated, 32 clients and one;
-/// state: much state against 1 MiB, and how soon a replica that lost everything is back; store: Redis's protocol,
-/// beside Valkey or Redis with two replicas and beside etcd; growth: its CPU per command with more connections and keys;
-/// memory: its resident bytes per item, beside Valkey or Redis; zones: values of 64 bytes to 1 MB over links with delay and loss,
-/// beside Valkey or Redis; skewed: latency of mixed commands in an open loop; mixed: small writes beside large ones; resync: a replica that lost everything catches up;
-/// follow: a cut-over from Valkey or Redis under load; archive: what one costs; tools: backup, export, import and native puts;
-/// commands: CPU time of every command on values of two sizes, beside Valkey; suite: the same for valkey-benchmark's tests;
-/// gain: rates and the primary's own CPU time, accelerated against plain, with 3 to 7 replicas;
-/// keys: CPU time per command with 2 and 20 million keys, beside Valkey; it needs 18 GiB;
+/// zones: values of 64 bytes to 1 MB over links with delay and loss, beside Valkey or Redis;
+/// store: Redis's protocol without delay, beside Valkey or Redis with two replicas and beside etcd;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
-/// links: writes over narrow and long links, and how soon a backup that was away catches up;
 /// spec: Redis's public benchmark suites beside Valkey; it needs --suites, and memtier_benchmark in PATH;
-/// limit: peak memory under a limit; expiry: how soon expired keys are gone; amplification: bytes written to disk;
+/// commands: CPU time of every command on values of two sizes, beside Valkey; skewed: latency of mixed commands in an open loop;
+/// gain: rates and the primary's own CPU time, accelerated against plain, with 3 to 7 replicas;
+/// paper: the Electrode paper's evaluation, with a plot; also on real hosts;
+/// requests: one client's puts and gets, answered by the kernels alone, beside a group of one;
+/// memory: resident bytes per item, beside Valkey or Redis; limit: peak memory under a limit; amplification: bytes written to disk;
+/// loss: values of 20 kB while 5 % and 10 % of all packets are lost;
+/// links: writes over narrow and long links, and how soon a backup that was away catches up;
+/// resync: a replica that lost everything catches up; follow: a cut-over from Valkey or Redis under load;
+/// archive: what one costs; tools: backup, export, import and native puts;
 /// cluster: a primary's death and a move of slots beside Valkey 9, and CPU per command with 8 groups
 #[derive(Clone, FromArgs, Debug)]
 pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 after each kill of failover and for clients, sizes, spec and zones, 60 for overload and skewed, 1 for paper and requests,
+    /// how long each setting is measured, each time (default: 2 for spec and zones, 60 for skewed, 1 for paper and requests,
     /// otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
-    /// how often each setting is measured (default: 30 kills for failover, and a third of them with ballast; 1 for
-    /// overload; 5 for requests; otherwise 3)
+    /// how often each setting is measured (default: 5 for requests, otherwise 3)
     #[argh(option)]
     rounds: Option<usize>,
-    /// failover: mebibytes that each replica has besides, in its second half (default 1024; 0: no second half)
-    #[argh(option, default = "1024")]
-    ballast_mib: u32,
-    /// state, resync, tools, amplification, cluster: mebibytes of values; limit: the limit; expiry: 1,024 keys for each; keys: 2,000 and 20,000 (default 1024)
+    /// resync, tools, amplification, cluster: mebibytes of values; limit: the limit (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, suite, links, reads, gain: measure only this row, counted from 1; may be repeated
+    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// for `production` only this variant: plain, tls, five or slow-disks (repeatable)
@@ -156,7 +127,7 @@ pub(crate) struct Options {
     /// the replicas' binary (default: `electrode` beside this one; with --hosts, the one on each host's PATH)
     #[argh(option)]
     binary: Option<PathBuf>,
-    /// zones: a binary of Electrode to compare with, in place of Valkey; clients: the binary to compare with; `cargo xtask bench` builds it from --baseline COMMIT (default 8659da8)
+    /// zones: a binary of Electrode to compare with, in place of Valkey
     #[argh(option)]
     other: Option<PathBuf>,
 }
@@ -229,13 +200,5 @@ pub fn figures(arguments: &[&str]) -> Result<String> {
     match options.json {
         true => Ok(table.json(name)?),
         false => Ok(table.to_string()),
-    }
-}
-
-/// The name in tables for a value of `--accelerate`.
-fn mode(programs: &str) -> &'static str {
-    match programs {
-        "none" => "plain",
-        _ => "accelerated",
     }
 }

@@ -5,17 +5,13 @@
 
 use std::process::ExitCode;
 
-use electrode_bench::{REPLICA_WITH_BALLAST, figures, replica_with_ballast};
+use electrode_bench::figures;
 
 fn main() -> ExitCode {
     let arguments = std::env::args_os().skip(1);
     let arguments: Vec<String> = arguments.map(|it| it.to_string_lossy().into()).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let done = match arguments.split_first() {
-        Some((&REPLICA_WITH_BALLAST, rest)) => replica_with_ballast(rest),
-        _ => figures(&arguments).map(|table| println!("{table}")),
-    };
-    if let Err(error) = done {
+    if let Err(error) = figures(&arguments).map(|table| println!("{table}")) {
         eprintln!("electrode-bench: {error:#}");
         return ExitCode::FAILURE;
     }

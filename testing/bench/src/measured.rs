@@ -6,7 +6,7 @@ use std::{fs, thread};
 use anyhow::{Context, Result};
 use electrode_client::encryption::random;
 use electrode_client::{Client, Options};
-use electrode_lab::{Disk, Group, Launch, Watch, are_ready};
+use electrode_lab::{Group, Launch, Watch, are_ready};
 use electrode_load::{Load, Replies, median};
 use electrode_replica::StatusReport;
 use electrode_store::KvOp;
@@ -23,9 +23,6 @@ pub(crate) const STARTS: Duration = Duration::from_secs(120);
 /// A request without a reply for this long ends the benchmark with an error.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Size of a replica's file system; unwritten bytes take no room.
-const DISK_BYTES: u64 = 256 << 20;
-
 /// The number of clients, and the size of their values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
@@ -37,8 +34,6 @@ pub(crate) struct Plan {
 pub(crate) struct Measured {
     watch: Watch,
     pub(crate) group: Group,
-    /// Each replica's own file system, if it has one.
-    pub(crate) disks: Vec<Disk>,
     pub(crate) network: Network,
 }
 
@@ -55,25 +50,6 @@ impl Measured {
 
     /// The same with a replica on each server, and perhaps with a group key and encryption.
     pub(crate) fn within(network: Network, launch: &Launch, encrypts: bool) -> Result<Measured> {
-        Measured::with_disks(network, launch, 0, encrypts)
-    }
-
-    /// The same in disk mode, with a file system of its own for each replica.
-    pub(crate) fn on_own_disks(launch: Launch) -> Result<Measured> {
-        Measured::with_disks(
-            Network::new(Link::Lan)?,
-            &launch.with(&["--durability", "disk"]),
-            REPLICAS,
-            false,
-        )
-    }
-
-    fn with_disks(
-        network: Network,
-        launch: &Launch,
-        disks: usize,
-        encrypts: bool,
-    ) -> Result<Measured> {
         let mut group = Group::new(
             network.lab.scratch(),
             &network.servers,
@@ -93,9 +69,7 @@ impl Measured {
                 group.launch_mut(index).arguments.extend(flag);
             }
         }
-        let disks = (0..disks).map(|index| Disk::new(&group.state_dir(index), DISK_BYTES));
         let mut measured = Measured {
-            disks: disks.collect::<Result<_, _>>()?,
             watch: Watch::start(network.observer.clone(), group.addresses.clone())?,
             group,
             network,
@@ -107,31 +81,19 @@ impl Measured {
 
     /// Starts the clients; each puts values under a key of its own.
     pub(crate) fn load(&self, plan: Plan) -> Result<Load> {
-        self.load_of(plan.clients, |number| {
+        let mut load = Load::default();
+        for number in 0..plan.clients {
             let (key, value) = (format!("key-{number}"), vec![7; plan.value_bytes]);
             let key = key.as_bytes();
-            let op = KvOp::Put { key, value: &value }.encode();
-            move || op.clone()
-        })
-    }
-
-    /// Starts so many clients. For each client `ops` makes the source of its operations.
-    pub(crate) fn load_of<F: FnMut() -> Vec<u8> + Send + 'static>(
-        &self,
-        clients: usize,
-        ops: impl Fn(usize) -> F,
-    ) -> Result<Load> {
-        let mut load = Load::default();
-        for number in 0..clients {
-            let (client, mut next) = (self.connect()?, ops(number));
-            let request = move || Ok(smol::block_on(client.request(next())).map(drop)?);
+            let (client, op) = (self.connect()?, KvOp::Put { key, value: &value }.encode());
+            let request = move || Ok(smol::block_on(client.request(op.clone())).map(drop)?);
             load.add(Box::new(request))?;
         }
         Ok(load)
     }
 
     /// A client on the clients' host.
-    pub(crate) fn connect(&self) -> Result<Client> {
+    fn connect(&self) -> Result<Client> {
         let options = Options {
             deadline: DEADLINE,
             ..Options::new(self.group.addresses.clone())
@@ -192,7 +154,7 @@ pub(crate) fn until_started(name: &str, mut attempt: impl FnMut() -> Result<()>)
 pub(crate) struct Rounds {
     rates: Vec<f64>,
     /// The longest time in which no client got a reply.
-    pub(crate) gap: Duration,
+    gap: Duration,
     /// The highest latency.
     slowest: Duration,
 }
@@ -200,13 +162,8 @@ pub(crate) struct Rounds {
 impl Rounds {
     /// Adds a round.
     pub(crate) fn add(&mut self, replies: &Replies) {
-        self.add_with_gap(replies, replies.longest_gap());
-    }
-
-    /// Adds a round of which only this gap counts.
-    pub(crate) fn add_with_gap(&mut self, replies: &Replies, gap: Duration) {
         self.rates.push(replies.rate());
-        self.gap = self.gap.max(gap);
+        self.gap = self.gap.max(replies.longest_gap());
         self.slowest = self.slowest.max(replies.latency(1000));
     }
 

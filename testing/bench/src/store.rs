@@ -10,7 +10,6 @@ pub(crate) mod footprint;
 pub(crate) mod gain;
 pub(crate) mod links;
 pub(crate) mod memory;
-pub(crate) mod mixed;
 pub(crate) mod moving;
 pub(crate) mod production;
 pub(crate) mod reads;
@@ -194,53 +193,5 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         ],
         rows: table,
         notes,
-    })
-}
-
-/// Measures the replicas' CPU time per command with more connections, and with more keys.
-pub(crate) fn measure_growth(options: &Options) -> Result<Table> {
-    let (rounds, seconds) = (options.rounds(3), options.seconds(5));
-    let settings = [(50, KEYS), (1000, KEYS), (10_000, KEYS), (50, 10 * KEYS)];
-    let start = |keys| Servers::ours(options, Setup::Ours)?.filled(keys);
-    let groups = [start(KEYS)?, start(10 * KEYS)?];
-    let mut rows = Vec::new();
-    for work in [Work::Set, Work::Get] {
-        let mut costs = settings.map(|_| Vec::new());
-        for _ in 0..rounds {
-            for ((connections, keys), costs) in settings.into_iter().zip(&mut costs) {
-                let servers = &groups[usize::from(keys > KEYS)];
-                costs.push(
-                    servers
-                        .cost(work, connections, keys, seconds)?
-                        .as_secs_f64()
-                        * 1e6,
-                );
-            }
-        }
-        let costs = costs.map(median);
-        for ((connections, keys), cost) in settings.into_iter().zip(costs) {
-            let figures = [Cell::Number(cost, 2), Cell::Number(cost / costs[0], 2)];
-            let start = [
-                Cell::text(work.name()),
-                Cell::count(connections),
-                Cell::count(keys),
-            ];
-            rows.push(start.into_iter().chain(figures).collect());
-        }
-    }
-    Ok(Table {
-        setting: format!(
-            "{REPLICAS} replicas, accelerated, all connections busy at the primary; medians of {rounds} rounds of {} s, in turn",
-            seconds.as_secs()
-        ),
-        columns: vec![
-            "command",
-            "connections",
-            "keys",
-            "replicas' CPU per command, µs",
-            "ratio to the first",
-        ],
-        rows,
-        notes: Vec::new(),
     })
 }

@@ -1,18 +1,16 @@
-//! Runs each figure for a moment and checks its output, but no times. `cargo xtask figures`
+//! Runs each figure for a moment and checks its output, but no times. `cargo xtask bench`
 //! measures those.
-
-use std::process::Command;
 
 use electrode_bench::figures;
 use electrode_lab::root_or_skip;
-use electrode_testkit::{require, require_tool};
+use electrode_testkit::require_tool;
 use serde_json::Value;
 
 /// The rows of a figure's JSON, after a check of the rest.
 fn rows(name: &str, more: &[&str]) -> Vec<Value> {
     let binary = crate::ELECTRODE;
     let mut arguments = vec![name, "--seconds", "1", "--rounds", "1", "--json"];
-    arguments.extend(["--ballast-mib", "0", "--binary", binary]);
+    arguments.extend(["--binary", binary]);
     arguments.extend(more);
     let said = figures(&arguments).unwrap();
     let said: Value = serde_json::from_str(&said).unwrap();
@@ -24,34 +22,6 @@ fn rows(name: &str, more: &[&str]) -> Vec<Value> {
 /// The values of one column in all rows.
 fn column<'a>(rows: &'a [Value], name: &str) -> Vec<&'a Value> {
     rows.iter().map(|row| &row[name]).collect()
-}
-
-#[test]
-fn the_figure_of_failovers_kills_primaries_plainly_and_accelerated() {
-    if !root_or_skip("the figure `failover`") {
-        return;
-    }
-    let rows = rows("failover", &[]);
-    assert_eq!(column(&rows, "mode"), ["plain", "accelerated"]);
-    for row in &rows {
-        assert_eq!(row["kills"], 1.0);
-        assert!(row["max"].as_f64().unwrap() > 0.0, "{row}");
-    }
-}
-
-#[test]
-fn the_figure_of_clients_compares_two_builds() {
-    if !root_or_skip("the figure `clients`") {
-        return;
-    }
-    let rows = rows("clients", &["--other", crate::ELECTRODE]);
-    assert_eq!(
-        column(&rows, "in flight"),
-        [1.0, 64.0, 256.0, 64.0, 256.0].repeat(2)
-    );
-    for row in &rows {
-        assert!(row["this"].as_f64().unwrap() > 0.0, "{row}");
-    }
 }
 
 #[test]
@@ -80,38 +50,6 @@ fn the_figure_of_losses_has_a_line_for_each_share() {
 }
 
 #[test]
-fn the_figure_of_disks_has_a_line_for_each_slow_one_and_for_one_that_hangs() {
-    if !root_or_skip("the figure `disk`, on loop devices") {
-        return;
-    }
-    let rows = rows("disk", &[]);
-    assert_eq!(rows.len(), 5);
-    for row in &rows {
-        assert!(row["puts/s (median)"].as_f64().unwrap() > 0.0, "{row}");
-    }
-}
-
-#[test]
-fn the_figure_of_overload_counts_view_changes_in_peace_and_under_it() {
-    if !root_or_skip("the figure `overload`") {
-        return;
-    }
-    let rows = rows("overload", &[]);
-    let mut modes = vec!["plain", "plain", "accelerated", "accelerated"];
-    let etcd = Command::new("etcd").arg("--version").output();
-    if require(
-        etcd.is_ok_and(|said| said.status.success()),
-        "etcd isn't installed",
-    ) {
-        modes.extend(["etcd", "etcd"]);
-    }
-    assert_eq!(column(&rows, "mode"), modes);
-    for row in &rows {
-        assert!(row["view changes"].as_f64().unwrap() >= 0.0, "{row}");
-    }
-}
-
-#[test]
 fn the_figure_of_the_store_has_redis_beside_it() {
     if !root_or_skip("the figure `store`") {
         return;
@@ -126,19 +64,6 @@ fn the_figure_of_the_store_has_redis_beside_it() {
 }
 
 #[test]
-fn the_figure_of_state_brings_a_replica_back_with_little_and_with_more() {
-    if !root_or_skip("the figure `state`") {
-        return;
-    }
-    let rows = rows("state", &["--state-mib", "8"]);
-    assert_eq!(column(&rows, "state, MiB"), [1.0, 8.0]);
-    for row in &rows {
-        assert!(row["puts/s"].as_f64().unwrap() > 0.0, "{row}");
-        assert!(row["back after, s"].as_f64().unwrap() > 0.0, "{row}");
-    }
-}
-
-#[test]
 fn what_is_no_figure_is_refused_with_words() {
     for (arguments, words) in [
         (&["speed"][..], "no figure is called speed"),
@@ -149,7 +74,7 @@ fn what_is_no_figure_is_refused_with_words() {
         let said = figures(arguments).unwrap_err().to_string();
         assert!(said.contains(words), "{said}");
     }
-    assert!(figures(&["--help"]).unwrap().contains("failover"));
+    assert!(figures(&["--help"]).unwrap().contains("production"));
 }
 
 #[test]
@@ -218,16 +143,6 @@ fn the_figure_of_the_fast_paths_gain_has_ratios_for_sets_and_echoes() {
     let rows = rows("gain", &["--hook", "tc", "--row", "3", "--row", "11"]);
     assert_eq!(column(&rows, "replicas"), [5.0, 3.0]);
     assert!(rows.iter().all(|it| it["rate, veth"].as_f64() > Some(0.0)));
-}
-
-#[test]
-fn the_figure_of_many_keys_has_a_growth_for_each_side_and_command() {
-    if !root_or_skip("the figure `keys`") || !require_tool("redis-check-rdb") {
-        return;
-    }
-    let rows = rows("keys", &["--state-mib", "1"]);
-    assert_eq!(column(&rows, "command"), ["GET", "SET", "GET", "SET"]);
-    assert!(rows.iter().all(|row| row["growth"].as_f64() > Some(0.0)));
 }
 
 #[test]

@@ -19,8 +19,6 @@ const SHARED: &str = "ELECTRODE_TEST_REPORT";
 
 /// The starts of the reasons for which CI may skip a test: what no installation can change.
 const EXPECTED: &[&str] = &[
-    // Its package would start a service on the machine. It is only a peer in one benchmark.
-    "etcd isn't installed",
     "this kernel ",
     "this QEMU ",
     "aya has no ",

@@ -1,8 +1,6 @@
 //! The primary's CPU time for each command, on values of two sizes, beside Valkey with two replicas.
 
-use std::process::Command;
-
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use electrode_load::median;
 use redis::{Cmd, Connection, Value};
 
@@ -23,10 +21,6 @@ const ELEMENTS_PER_WAITER: usize = 25;
 const PIPELINE_NS: f64 = 2e6;
 const MOST_CALLS: usize = 256;
 const MOST_COPIES: [usize; 2] = [32, 4];
-
-/// The tests of `valkey-benchmark`, and the requests of each.
-const SUITE: &str = "ping_mbulk set get incr lpush rpush lpop rpop sadd hset spop zadd zpopmin lrange_100 lrange_600 mset xadd";
-const SUITE_REQUESTS: usize = 10_000;
 
 const LIBRARY: &str = "#!lua name=bench\nredis.register_function{function_name='one', \
                        callback=function() return 1 end, flags={'no-writes'}}";
@@ -216,30 +210,6 @@ fn measure_line(sides: &mut [Side], line: &str, rounds: usize) -> Result<Vec<Opt
     Ok(samples.iter().map(of_side).collect())
 }
 
-/// The same for a test of `valkey-benchmark`, with its 50 connections.
-fn measure_test(sides: &[Servers], test: &str, rounds: usize) -> Result<Vec<Option<f64>>> {
-    let mut samples = vec![Vec::new(); sides.len()];
-    for _ in 0..rounds {
-        for (servers, samples) in sides.iter().zip(&mut samples) {
-            let primary = [servers.process_ids()?[0]];
-            let mut command: Command = servers.on_client("valkey-benchmark");
-            command.args(["-q", "-t", test, "-n", &SUITE_REQUESTS.to_string()]);
-            let before = cpu_time(&primary)?;
-            let output = command.output().context("running valkey-benchmark")?;
-            ensure!(
-                output.status.success(),
-                "valkey-benchmark: {}",
-                output.stderr.escape_ascii()
-            );
-            samples.push((cpu_time(&primary)? - before) as f64 / 1000.0 / SUITE_REQUESTS as f64);
-        }
-    }
-    Ok(samples
-        .into_iter()
-        .map(|samples| Some(median(samples)))
-        .collect())
-}
-
 /// Our time, the peer's, and their ratio.
 fn cells(times: &[Option<f64>]) -> [Cell; 3] {
     let (ours, peer) = (times[0], times.get(1).copied().flatten());
@@ -302,32 +272,6 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             "large ratio",
         ],
         rows: rows.into_iter().map(|(_, row)| row).collect(),
-        notes: Vec::new(),
-    })
-}
-
-pub(crate) fn measure_suite(options: &Options) -> Result<Table> {
-    let (servers, rounds) = (start(options)?, options.rounds(3));
-    let tests = SUITE
-        .split(' ')
-        .enumerate()
-        .filter(|(index, _)| is_wanted(options, *index));
-    let row = |(_, test)| {
-        anyhow::Ok(
-            [Cell::text(test)]
-                .into_iter()
-                .chain(cells(&measure_test(&servers, test, rounds)?))
-                .collect(),
-        )
-    };
-    Ok(Table {
-        setting: format!(
-            "The primary's CPU time for a request of valkey-benchmark in µs; over 1 ms, with read leases; medians of \
-             {rounds} rounds. The peer is {}, without WAIT.",
-            servers::peer_version()
-        ),
-        columns: vec!["test", "Electrode", "peer", "ratio"],
-        rows: tests.map(row).collect::<Result<_>>()?,
         notes: Vec::new(),
     })
 }

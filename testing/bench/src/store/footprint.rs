@@ -1,4 +1,4 @@
-//! Memory and disk beside the data: under a limit, after FLUSHALL, with expiry, and in disk mode.
+//! Memory and disk beside the data: under a limit, after FLUSHALL, and in disk mode.
 
 use std::sync::mpsc;
 use std::thread;
@@ -19,7 +19,7 @@ const PIPELINE_BYTES: usize = 256 << 10;
 
 const CONNECTIONS: usize = 4;
 
-/// How long memory and expired keys get to go, and how long clients write beside a recovery.
+/// How long memory gets to go, and how long clients write beside a recovery.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The time between two readings of the memory during a recovery.
@@ -87,18 +87,12 @@ fn most_mib(servers: &Servers, name: &str) -> Result<u64> {
 }
 
 /// Sets the keys with these numbers, which are spread over the order of the keys.
-fn set(
-    servers: &Servers,
-    numbers: impl Iterator<Item = usize>,
-    bytes: usize,
-    options: &[&str],
-) -> Result<()> {
+fn set(servers: &Servers, numbers: impl Iterator<Item = usize>, bytes: usize) -> Result<()> {
     let value = "v".repeat(bytes);
     let line = |number: usize| {
         let key = format!("key:{:012}", number * 618_033_988_749 % 1_000_000_000_000);
-        let words = [&["SET", &key, &value], options].concat();
         // `write` ends each line.
-        command(&words).trim_end().to_owned()
+        command(&["SET", &key, &value]).trim_end().to_owned()
     };
     let pipeline = (PIPELINE_BYTES / bytes).clamp(1, 500);
     servers.write_on(CONNECTIONS, numbers.map(line), pipeline)
@@ -127,7 +121,6 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
         &servers,
         (0..count * 3 / 2).chain(count..count * 3 / 2),
         bytes,
-        &[],
     )?;
     let rate = (2 * count) as f64 / begun.elapsed().as_secs_f64();
     let mut peak = most_mib(&servers, "VmHWM:")?;
@@ -212,70 +205,11 @@ pub(crate) fn measure_limit(options: &Options) -> Result<Table> {
     ))
 }
 
-/// Keys that expire at once, and then short-lived keys under a small quota.
-fn expiry(servers: &Servers, count: usize) -> Result<Vec<Cell>> {
-    let begun = Instant::now();
-    set(servers, 0..count, 100, &[])?;
-    let due = begun.elapsed() * 2 + Duration::from_secs(1);
-    let (begun, at) = (
-        Instant::now(),
-        (std::time::UNIX_EPOCH.elapsed()? + due)
-            .as_millis()
-            .to_string(),
-    );
-    set(servers, 0..count, 100, &["PXAT", &at])?;
-    thread::sleep(
-        due.checked_sub(begun.elapsed())
-            .context("the deadline has passed too early")?,
-    );
-    let (expired, mut stall) = (Instant::now(), Duration::ZERO);
-    let mut write = servers.writer(super::Work::Set, (1, 16))?;
-    // The counter and the writer's key stay.
-    while keys(servers)? > 2 && expired.elapsed() < 4 * PATIENCE {
-        for _ in 0..10 {
-            let asked = Instant::now();
-            write()?;
-            stall = stall.max(asked.elapsed());
-        }
-    }
-    let gone = expired.elapsed();
-    servers.write(["CONFIG SET maxmemory 32mb".to_owned()].into_iter(), 1)?;
-    let begun = Instant::now();
-    set(servers, 0..count, 100, &["PX", "100"])?;
-    let rate = count as f64 / begun.elapsed().as_secs_f64();
-    Ok(vec![
-        Cell::Number(gone.as_secs_f64(), 1),
-        Cell::whole((stall.as_secs_f64() * 1000.0).round()),
-        Cell::whole(rate.round()),
-        Cell::whole(keys(servers)? as f64),
-    ])
-}
-
-/// How soon expired keys are gone.
-pub(crate) fn measure_expiry(options: &Options) -> Result<Table> {
-    let count = options.state_mib as usize * 1024;
-    Ok(table(
-        format!(
-            "{count} keys of 100 bytes expire at once beside one writer; then as many are set with PX 100 under a quota of 32 MiB, and an error ends the run"
-        ),
-        &[
-            "side",
-            "gone after, s",
-            "longest SET, ms",
-            "SET/s with PX 100",
-            "keys kept then",
-        ],
-        both(options, [Setup::Ours, Setup::Peer], |servers| {
-            expiry(&servers, count)
-        })?,
-    ))
-}
-
 /// Overwrites a state twice.
 fn amplification(mut servers: Servers, mib: u32) -> Result<Vec<Cell>> {
     const BYTES: usize = 16 << 10;
     let count = ((mib as usize) << 20) / BYTES;
-    set(&servers, 0..count, BYTES, &[])?;
+    set(&servers, 0..count, BYTES)?;
     // A child's writes count for its parent when it has ended.
     let written = |servers: &Servers| {
         let mut last = 0;
@@ -288,7 +222,7 @@ fn amplification(mut servers: Servers, mib: u32) -> Result<Vec<Cell>> {
         }
     };
     let (before, views, begun) = (written(&servers)?, servers.view_changes(), Instant::now());
-    set(&servers, (0..count).chain(0..count), BYTES, &[])?;
+    set(&servers, (0..count).chain(0..count), BYTES)?;
     let (took, bytes) = (begun.elapsed(), (2 * count * BYTES) as f64);
     let ratio = (written(&servers)? - before) as f64 / bytes;
     let mut cells = vec![

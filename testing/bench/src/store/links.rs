@@ -1,12 +1,11 @@
 //! Writes over narrow and long links, and how soon a backup that was away catches up.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::mixed::at_rate;
 use super::servers::{Servers, Setup, Work};
 use crate::Options;
 use crate::measured::{REPLICAS, run_for};
@@ -146,4 +145,32 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             .collect::<Result<_>>()?,
         notes: Vec::new(),
     })
+}
+
+/// Lets the writers write at this rate in all, while `goes_on`. Returns the rate that they reached.
+fn at_rate(
+    writers: Vec<impl FnMut() -> Result<()> + Send>,
+    rate: f64,
+    goes_on: impl Fn() -> bool + Sync,
+) -> Result<f64> {
+    let (begun, started) = (Instant::now(), AtomicU32::new(0));
+    thread::scope(|scope| {
+        let (started, goes_on) = (&started, &goes_on);
+        let threads: Vec<_> = (writers.into_iter())
+            .map(|mut write| {
+                scope.spawn(move || {
+                    while goes_on() {
+                        let due = f64::from(started.fetch_add(1, Ordering::Relaxed)) / rate;
+                        thread::sleep(Duration::from_secs_f64(due).saturating_sub(begun.elapsed()));
+                        write()?;
+                    }
+                    anyhow::Ok(())
+                })
+            })
+            .collect();
+        threads
+            .into_iter()
+            .try_for_each(|it| it.join().expect("a writer doesn't panic"))
+    })?;
+    Ok(f64::from(started.into_inner()) / begun.elapsed().as_secs_f64())
 }

@@ -4,8 +4,6 @@ use std::any::Any;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -23,7 +21,6 @@ use crate::Options;
 use crate::measured::{Measured, until_started};
 use crate::network::{Link, Network};
 use crate::peers::Peers;
-use crate::state::resident_kib;
 
 pub(super) const PORT: u16 = 6379;
 const TLS_PORT: u16 = 6380;
@@ -214,8 +211,6 @@ pub(super) struct Servers {
     client: Host,
     /// The servers' hosts, by index.
     hosts: Vec<Host>,
-    /// The processes of our replicas.
-    pids: Vec<u32>,
     processes: Box<dyn Any>,
 }
 
@@ -261,9 +256,6 @@ impl Servers {
         addresses.rotate_left(primary);
         Ok(Servers {
             setup,
-            pids: (0..addresses.len())
-                .map(|index| measured.pid(index))
-                .collect::<Result<_>>()?,
             addresses,
             client: measured.network.client_of(primary),
             hosts: measured.group.hosts.clone(),
@@ -310,7 +302,6 @@ impl Servers {
             addresses: peers.addresses.clone(),
             client: peers.client.clone(),
             hosts: peers.hosts.clone(),
-            pids: Vec::new(),
             processes: Box::new((peers, disk)),
         }))
     }
@@ -354,7 +345,6 @@ impl Servers {
             addresses: vec![address],
             client: self.client.clone(),
             hosts: vec![self.client.clone()],
-            pids: Vec::new(),
             processes: Box::new((Running(command.spawn()?), directory)),
         };
         until_started("the source", || source.ask(0, "PING").map(drop))?;
@@ -386,7 +376,7 @@ impl Servers {
             Ok(())
         };
         let set = command(&["SET", "counter", COUNTER]);
-        until_started("the servers", || match self.pids.is_empty() {
+        until_started("the servers", || match self.measured().is_err() {
             true => exchange(
                 &mut connect()?,
                 set.clone() + &command(&["WAIT", "2", "0"]),
@@ -624,34 +614,6 @@ impl Servers {
         load.add(Box::new(self.connect(connections, spread, steps)?))?;
         Ok(load)
     }
-
-    /// The CPU time of our replicas for each command, once all connections are at work.
-    pub(super) fn cost(
-        &self,
-        work: Work,
-        connections: usize,
-        keys: usize,
-        length: Duration,
-    ) -> Result<Duration> {
-        // Of thousands of resets at once some are lost, and those connections would still count.
-        self.write(["CLIENT KILL TYPE normal".to_owned()].into_iter(), 1)?;
-        let (mut load, connections) = (
-            Load::default(),
-            self.connect(connections, false, work.steps(1, (keys, VALUE_BYTES)))?,
-        );
-        let answered = Arc::clone(&connections.answered);
-        load.add(Box::new(connections))?;
-        let sample = |after| {
-            std::thread::sleep(after);
-            anyhow::Ok((cpu_time(&self.pids)?, answered.load(Ordering::Relaxed)))
-        };
-        let (before, after) = (sample(Duration::from_millis(500))?, sample(length)?);
-        load.end()?;
-        ensure!(after.1 > before.1, "no reply in {length:?}");
-        Ok(Duration::from_nanos(
-            (after.0 - before.0) / (after.1 - before.1),
-        ))
-    }
 }
 
 /// In nanoseconds, of all threads, also those that have ended.
@@ -661,4 +623,12 @@ pub(super) fn cpu_time(pids: &[u32]) -> Result<u64> {
         Ok(u64::try_from(Duration::from(time).as_nanos())?)
     };
     pids.iter().map(of).sum()
+}
+
+fn resident_kib(pid: u32) -> Result<u64> {
+    let path = format!("/proc/{pid}/status");
+    let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
+    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    kib.with_context(|| format!("{path} has no VmRSS"))
 }
