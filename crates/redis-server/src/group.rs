@@ -91,9 +91,6 @@ const READ_BYTES: usize = 64 << 10;
 /// Most events of the store that wait. Beyond it subscribers are told that they missed some.
 const EVENTS: usize = 4 << 20;
 
-/// The budget is checked after each control record of more bytes than this.
-const LONG_RECORD: usize = 2 << 10;
-
 /// Sockets that never wait: the clients' connections, by numbers that are never used again, and one
 /// for datagrams to the other replicas.
 pub trait Transport {
@@ -533,7 +530,8 @@ impl Front {
         }
         let (now, is_crowded) = (self.now(), self.slots.len() > MANY_CLIENTS);
         for count in 1_u32.. {
-            let is_long = matches!(self.events.front(), Some(Event::Notice { bytes, .. }) if bytes.len() > LONG_RECORD);
+            // A few bytes of a control record can be a subscription, which takes microseconds among a million.
+            let is_long = matches!(self.events.front(), Some(Event::Notice { .. }));
             match self.events.pop_front() {
                 None => break,
                 Some(Event::Result { seed, bytes }) => self.on_local_result(seed, bytes),

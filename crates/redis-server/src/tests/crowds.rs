@@ -126,6 +126,36 @@ fn pipelined_subscriptions_share_ops_and_keep_their_replies() {
 }
 
 #[test]
+fn a_step_exceeds_its_budget_by_one_subscribe_at_most() {
+    const MICROS_EACH: usize = 10;
+    for (clients, channels) in [(100, 30), (100, 100), (40, 500), (200, 100)] {
+        let mut lab = large_lab();
+        let counts = lab.front.service().hub.channels.counts(Kind::Channel);
+        let counts = counts.clone();
+        lab.work = Box::new(move || (counts.read().len() * MICROS_EACH * 1000) as u64);
+        let streams: Vec<_> = (0..clients).map(|_| lab.connect()).collect();
+        for (client, stream) in streams.iter().enumerate() {
+            let names: String = (0..channels).map(|at| format!(" {client}:{at}")).collect();
+            stream.send(format!("subscribe{names}\r\n").as_bytes());
+        }
+        let (mut longest, mut has_work) = (0, true);
+        while has_work {
+            let before = (lab.work)();
+            has_work = lab.poll();
+            longest = longest.max((lab.work)() - before);
+        }
+        assert_eq!(
+            (lab.work)() as usize,
+            clients * channels * MICROS_EACH * 1000
+        );
+        assert!(
+            longest as usize / 1000 <= 2000 + channels * MICROS_EACH,
+            "{clients} clients with {channels} channels: {longest} ns"
+        );
+    }
+}
+
+#[test]
 fn an_entry_wakes_few_consumers_and_reaches_every_group() {
     let mut lab = large_lab();
     let stream = lab.connect();

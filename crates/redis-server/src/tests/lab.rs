@@ -28,6 +28,8 @@ pub(crate) struct Lab {
     pub(crate) executed: Vec<u8>,
     /// The time, in milliseconds.
     now: u64,
+    /// The nanoseconds that all work has taken. The clock adds them within a poll.
+    pub(crate) work: Box<dyn Fn() -> u64>,
     /// How many entries were marked as long.
     pub(crate) long_entries: u64,
     /// The bytes of all entries.
@@ -89,6 +91,7 @@ impl Lab {
             sent: Vec::new(),
             executed: Vec::new(),
             now: 1,
+            work: Box::new(|| 0),
             is_broken: false,
             view: Some(View(0)),
             is_backup: false,
@@ -134,6 +137,7 @@ impl Lab {
     /// Polls it once, and answers its requests. Returns whether it has more to do.
     pub(crate) fn poll(&mut self) -> bool {
         let (now, mut requests) = (Time(self.now * MS), Vec::new());
+        let before = (self.work)();
         let mut replica = Local {
             disk_is_low: self.disk_is_low,
             read_leased: &|_, _| None,
@@ -141,7 +145,7 @@ impl Lab {
             conflicts: &self.conflicts,
             serves_reads: false,
             read_counts: &mut Default::default(),
-            clock: &mut || now,
+            clock: &mut || now.plus((self.work)() - before),
             envelope: Envelope {
                 group: GroupId(1),
                 epoch: 0,
@@ -173,7 +177,7 @@ impl Lab {
         let is_due = self
             .front
             .deadline()
-            .is_some_and(|deadline| deadline <= now);
+            .is_some_and(|deadline| deadline <= now.plus((self.work)() - before));
         if requests.is_empty() && !is_due && !self.front.has_jobs() {
             return false;
         }
