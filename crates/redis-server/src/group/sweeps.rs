@@ -7,7 +7,7 @@ use super::ops::Context;
 
 /// The shortest time between two such ops, in nanoseconds; and the same while the last op has left some keys.
 const SWEEP: u64 = 10 * MS;
-const SWEEP_BEHIND: u64 = MS;
+const SWEEP_BEHIND: u64 = MS / 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Sweeps {

@@ -33,7 +33,7 @@ fn sweeps(level: u32) -> usize {
     match level {
         ..level::SETTINGS => 32,
         level::SETTINGS..level::FINGERPRINTS => 64,
-        _ => 24,
+        _ => 12,
     }
 }
 
