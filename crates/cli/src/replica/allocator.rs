@@ -5,9 +5,10 @@ use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use electrode::without_signals;
+use electrode_vr::Time;
 use mimalloc::MiMalloc;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -15,9 +16,10 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The replica's thread does its part in one of so many periods.
 const PERIODS: u64 = 3;
 
-/// While another thread frees large data, it does its part after this time, and after so many times as long as it took.
-/// That part visits each freed block, so it would take 40 ms at once for ten million keys.
-const WHILE_FREEING: (Duration, u32) = (Duration::from_millis(10), 4);
+/// While another thread frees large data, it does its part after so many nanoseconds, and after so many times as long as that took
+/// at least. That part visits each freed block, so it would take 40 ms at once for ten million keys. A rest that followed
+/// the last time would make the next one longer still.
+const WHILE_FREEING: (u64, u64) = (3_000_000, 4);
 
 /// mimalloc's option `purge_delay`, which the crate doesn't name, and its milliseconds. After them any thread that frees
 /// memory returns it, so they are more than a period.
@@ -87,20 +89,34 @@ pub(super) fn return_freed_memory() -> io::Result<()> {
     without_signals(|| thread::Builder::new().name("purge".into()).spawn(work))?.map(drop)
 }
 
+thread_local! {
+    /// While another thread frees: when this one does its part next, and the fewest nanoseconds that this has taken.
+    static NEXT: Cell<Option<(Time, u64)>> = const { Cell::new(None) };
+}
+
+/// When [`release_pages`] has to be called again.
+pub(super) fn deadline() -> Option<Time> {
+    NEXT.get().map(|(next, _)| next)
+}
+
 /// For the replica's thread: only it can release its pages that another thread has emptied.
-pub(super) fn release_pages() {
-    thread_local!(static NEXT: Cell<Option<Instant>> = const { Cell::new(None) });
-    let next = NEXT.take();
+pub(super) fn release_pages(clock: &mut dyn FnMut() -> Time) {
+    let known = NEXT.take();
     if electrode_store::lazy_free::pending() > 0 {
-        let start = Instant::now();
-        if next.is_some_and(|next| next <= start) {
-            collect(false);
-        }
-        let rest = || WHILE_FREEING.0.max(start.elapsed() * WHILE_FREEING.1);
-        NEXT.set(
-            next.filter(|next| *next > start)
-                .or_else(|| Some(Instant::now() + rest())),
-        );
+        let start = clock();
+        NEXT.set(Some(match known {
+            None => (start.plus(WHILE_FREEING.0), u64::MAX),
+            Some((next, least)) if next > start => (next, least),
+            Some((_, least)) => {
+                collect(false);
+                let end = clock();
+                let least = least.min(end.0.saturating_sub(start.0));
+                (
+                    end.plus(WHILE_FREEING.0.max(least * WHILE_FREEING.1)),
+                    least,
+                )
+            }
+        }));
     }
     if IS_DUE.load(Ordering::Relaxed) {
         IS_DUE.store(false, Ordering::Relaxed);

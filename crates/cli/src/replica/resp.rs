@@ -271,16 +271,18 @@ impl PolledFront for Port {
         if self.1.take() {
             self.0.reload();
         }
-        self.0.poll(replica);
         #[cfg(feature = "mimalloc")]
-        super::allocator::release_pages();
+        super::allocator::release_pages(replica.clock);
+        self.0.poll(replica);
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.1
-            .is_due()
-            .then_some(Time(0))
-            .or_else(|| self.0.deadline())
+        Time::earliest(&[
+            self.1.is_due().then_some(Time(0)),
+            self.0.deadline(),
+            #[cfg(feature = "mimalloc")]
+            super::allocator::deadline(),
+        ])
     }
 
     fn follows_log(&self) -> bool {
