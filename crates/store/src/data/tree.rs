@@ -247,12 +247,15 @@ impl<T: Row> Tree<T> {
 
     /// Number of rows before a place.
     pub(crate) fn position(&self, place: &TreePath) -> usize {
-        let mut before = place.row();
+        let (mut before, mut count) = (place.row(), self.count);
+        let sum = |children: &[Child<T>]| children.iter().map(|child| child.count).sum::<usize>();
         self.follow(place, |children, at| {
-            before += children[..at]
-                .iter()
-                .map(|child| child.count)
-                .sum::<usize>()
+            // Each child is a cache line, so it reads the fewer ones.
+            before += match 2 * at < children.len() {
+                true => sum(&children[..at]),
+                false => count - sum(&children[at..]),
+            };
+            count = children[at].count;
         });
         before
     }
@@ -470,19 +473,7 @@ impl<T: Row> Tree<T> {
     ) -> Tree<T> {
         let (mut tree, mut rows) = (Tree::default(), rows.peekable());
         while rows.peek().is_some() {
-            tree.change(&tree.place(tree.count), |leaf, _| {
-                let mut all = Growth { rows: 0, bytes: 0 };
-                for row in rows.by_ref() {
-                    let mut out = Writer::new(T::LONGEST);
-                    let spill = row(&mut out);
-                    all.bytes += leaf.insert(leaf.len(), None, &mut out, spill).bytes;
-                    all.rows += 1;
-                    if leaf.is_overfull() {
-                        break;
-                    }
-                }
-                all
-            });
+            tree.change(&tree.place(tree.count), |leaf, _| leaf.fill(&mut rows));
         }
         tree
     }

@@ -10,10 +10,12 @@ use super::entry::{Entry, EntryRow};
 use super::key::{Key, WholeKey};
 use super::markers::{ID, Id, Markers};
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::element::{Element, little_endian};
-use crate::data::numbered::{ByName, ByNumber};
-use crate::data::tree::{SortKey, TOGETHER, Together, Tree, TreePath, shortest_above};
-use crate::data::value::hash_of;
+use crate::data::element::{Element, Writer, little_endian};
+use crate::data::numbered::ByName;
+use crate::data::tree::{
+    Raw, Row, SortKey, TOGETHER, Tags, Together, Tree, TreePath, shortest_above,
+};
+use crate::data::value::{Bytes, hash_of};
 use crate::slot::{SLOTS, slot_of};
 
 /// A section with more keys is split, and one with fewer is joined with the one before.
@@ -58,6 +60,48 @@ impl Section {
     }
 }
 
+/// A section's ID and its start. IDs come from hashes, so a tag finds the row without a binary search.
+#[derive(Clone, Debug)]
+struct Start;
+
+impl Start {
+    #[inline(always)]
+    fn number_of(id: &[u8]) -> u64 {
+        little_endian(id) << (u64::BITS as usize - 8 * ID)
+    }
+}
+
+impl Row for Start {
+    type View<'a> = (&'a [u8], Element<'a>);
+    type Spill = Bytes;
+    const TAGS: Tags = Tags::Ordered;
+
+    #[inline]
+    fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {
+        (&raw.bytes[..ID], Start::name(raw))
+    }
+
+    fn write((id, start): Self::View<'_>, out: &mut Writer) -> Option<Bytes> {
+        out.put(id);
+        out.cell(start)
+    }
+
+    /// No snapshot has these.
+    fn bytes(_: Raw<'_, Bytes>) -> u64 {
+        0
+    }
+
+    #[inline(always)]
+    fn number(raw: Raw<'_, Bytes>) -> u64 {
+        Start::number_of(&raw.bytes[..ID])
+    }
+
+    #[inline(always)]
+    fn name(raw: Raw<'_, Bytes>) -> Element<'_> {
+        Element::read(&raw.bytes[ID..], raw.spill)
+    }
+}
+
 /// The index. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
@@ -65,7 +109,7 @@ pub(super) struct Index {
     /// By their starts. Each has the keys from there up to the next one's start.
     sections: Tree<ByName>,
     /// Those starts by ID.
-    starts: Tree<ByNumber>,
+    starts: Tree<Start>,
     by_slots: bool,
 }
 
@@ -143,17 +187,17 @@ impl Index {
     }
 
     fn start_of(&self, id: Id) -> Option<&[u8]> {
-        let (_, start) = self.starts.with_number(little_endian(&id))?;
+        let (_, start) = self.starts.with_number(Start::number_of(&id))?;
         Some(start.text())
     }
 
     fn open(&mut self, start: &[u8], section: Section) {
-        let (id, name) = (little_endian(&section.id), Element::Text(start));
+        let name = Element::Text(start);
         let place = self
             .starts
-            .find(SortKey::new(id, start))
+            .find(SortKey::new(Start::number_of(&section.id), start))
             .expect_err("the ID is free");
-        self.starts.insert(&place, (id, name));
+        self.starts.insert(&place, (&section.id, name));
         let place = self
             .sections
             .find(SortKey::of(start))
@@ -234,7 +278,7 @@ impl Index {
         let first = entries.count_below(SortKey::of(&start));
         let by_id = self
             .starts
-            .find(SortKey::new(little_endian(&section.id), &start));
+            .find(SortKey::new(Start::number_of(&section.id), &start));
         self.starts
             .remove(&by_id.expect("every section has a start"));
         self.sections.remove(&place);

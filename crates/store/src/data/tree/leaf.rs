@@ -367,6 +367,58 @@ impl<T: Row> Leaf<T> {
         self.len() + other.len() < T::MOST_ROWS && self.size() + other.size() < T::MOST_BYTES
     }
 
+    #[inline]
+    fn tag_for(&self, raw: Raw<'_, T::Spill>) -> u8 {
+        match T::TAGS {
+            Tags::None => 0,
+            _ => (self.run()).tag(SortKey::new(T::number(raw), &T::name(raw)).hash_for::<T>()),
+        }
+    }
+
+    /// Adds rows at its end until it is overfull. Those that are sure to fit take one allocation together.
+    pub(super) fn fill(
+        &mut self,
+        rows: impl Iterator<Item: FnOnce(&mut Writer) -> Option<T::Spill>>,
+    ) -> Growth {
+        /// A row's tag and its end, and the most spare room for those.
+        const BESIDES: (usize, usize) = (3, 24);
+        assert!(self.prefix().is_empty(), "it writes whole rows");
+        let (mut out, mut growth) = (Writer::new(T::LONGEST), Growth { rows: 0, bytes: 0 });
+        let (mut bytes, mut added) = (Vec::with_capacity(T::MOST_BYTES), Vec::new());
+        let mut size = self.size() + BESIDES.0 * self.len() + BESIDES.1;
+        for row in rows {
+            out.clear();
+            let spill = row(&mut out);
+            let (raw, at) = (Raw::new(&out, spill.as_ref()), self.len() + added.len());
+            size += out.len() + BESIDES.0 + SPILL_BYTES * usize::from(spill.is_some());
+            growth.rows += 1;
+            growth.bytes += T::bytes(raw).cast_signed();
+            if at < T::MOST_ROWS && size <= T::MOST_BYTES {
+                added.push((self.tag_for(raw), bytes.len()..bytes.len() + out.len()));
+                bytes.extend_from_slice(&out);
+                self.0.parts_mut().0.insert(at, spill);
+                continue;
+            }
+            self.append(&bytes, std::mem::take(&mut added));
+            self.insert(at, None, &mut out, spill);
+            if self.is_overfull() {
+                break;
+            }
+        }
+        self.append(&bytes, added);
+        growth
+    }
+
+    /// Adds rows whose spills it has already. Each has a tag, and a place in these bytes.
+    fn append(&mut self, bytes: &[u8], added: Vec<(u8, Range<usize>)>) {
+        if !added.is_empty() {
+            let (head, page) = (self.0.take_head(), self.0.page());
+            let added = added.into_iter().map(|(tag, place)| (tag, &bytes[place]));
+            let rows: Vec<_> = page.tagged_rows(0..page.len()).chain(added).collect();
+            self.0 = Block::new(head, self.0.front(), T::TAGS != Tags::None, &rows);
+        }
+    }
+
     pub(super) fn insert(
         &mut self,
         at: usize,
@@ -375,13 +427,7 @@ impl<T: Row> Leaf<T> {
         spill: Option<T::Spill>,
     ) -> Growth {
         let raw = Raw::new(bytes, spill.as_ref());
-        let tag = match (tag, T::TAGS) {
-            (Some(tag), _) => tag,
-            (None, Tags::None) => 0,
-            (None, _) => self
-                .run()
-                .tag(SortKey::new(T::number(raw), &T::name(raw)).hash_for::<T>()),
-        };
+        let tag = tag.unwrap_or_else(|| self.tag_for(raw));
         let growth = Growth {
             rows: 1,
             bytes: T::bytes(raw).cast_signed(),

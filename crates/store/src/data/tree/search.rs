@@ -86,7 +86,11 @@ impl<T: Row> Tree<T> {
             inner.heads.prefetch();
             inner.child_for(key)
         });
-        leaf.prefetch_head();
+        match T::TAGS == Tags::None && !self.is_cached() {
+            // Each step of the binary search would wait for memory.
+            true => leaf.prefetch_all(),
+            false => leaf.prefetch_head(),
+        }
         (place, leaf.run())
     }
 
@@ -173,11 +177,18 @@ impl<T: Row> Tree<T> {
         }
     }
 
-    /// The row with a number, in a tree that has each number once at most.
+    /// The row with a number, in a tree with [`Tags::Ordered`] that has each number once at most.
     pub(crate) fn with_number(&self, number: u64) -> Option<T::View<'_>> {
         let run = self.leaf_for(SortKey::new(number, &[])).1;
-        let at = bisect(0..run.len(), |at| T::number(run.raw(at)) < number);
-        (at < run.len() && T::number(run.raw(at)) == number).then(|| T::read(run.raw(at)))
+        let (tag, mut from) = (run.tag(number), 0);
+        loop {
+            let at = run.page.next_with(tag, from)?;
+            let raw = run.raw(at);
+            if T::number(raw) == number {
+                return Some(T::read(raw));
+            }
+            from = at + 1;
+        }
     }
 
     /// For up to [`TOGETHER`] keys the rows with a [`SortKey::tag`], from the start of the key's leaf on. The first

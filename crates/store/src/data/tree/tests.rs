@@ -230,6 +230,31 @@ fn one_pass_removes_any_share_of_the_rows_and_leaves_a_clone_alone() {
 }
 
 #[test]
+fn a_tree_that_is_built_at_once_has_its_rows_and_takes_changes() {
+    for (seed, count) in (0..).zip([0, 1, 17, 18, 19, 20, 700, 5000].repeat(3)) {
+        let mut random = SplitMix64(seed);
+        let key = |number: u64| format!("{number:05}").into_bytes();
+        let mut draw = || match seed / 8 {
+            0 => value(&mut random),
+            1 => vec![1; 60],
+            _ => vec![2; random.next() as usize % (2 * IN_LEAF)],
+        };
+        let mut model: Model = (0..count).map(|at| (key(2 * at), draw())).collect();
+        let mut tree = Tree::<Pair>::of(model.iter().map(|(key, value)| (&key[..], &value[..])));
+        check_against(&tree, &model);
+        for at in 0..count {
+            change(
+                &mut tree,
+                &mut model,
+                &key(3 * at),
+                (at % 4 > 0).then(&mut draw),
+            );
+        }
+        check_against(&tree, &model);
+    }
+}
+
+#[test]
 fn a_tree_keeps_the_order_of_its_rows() {
     let (mut tree, mut model, mut random) = (Tree::<Pair>::default(), Vec::new(), SplitMix64(1));
     for step in 1..20_000 {
