@@ -98,14 +98,11 @@ impl Change {
             Change::Delete => "hdel",
         };
         space.events.begin_event(event, true);
-        space.change(key, |hash: &mut Hash| {
-            for field in fields {
-                match self {
-                    Change::Persist => hash.set_deadline(field, 0),
-                    Change::ExpireAt(expires) => hash.set_deadline(field, expires),
-                    Change::ExpireNow | Change::Delete => _ = hash.remove(field),
-                }
-            }
+        let fields = fields.iter().copied();
+        space.change(key, |hash: &mut Hash| match self {
+            Change::Persist => hash.set_deadlines(fields, 0),
+            Change::ExpireAt(expires) => hash.set_deadlines(fields, expires),
+            Change::ExpireNow | Change::Delete => fields.for_each(|field| _ = hash.remove(field)),
         })
     }
 }
@@ -135,8 +132,10 @@ fn fields<'a>(call: &Call<'a>, at: usize, width: usize) -> Done<&'a [&'a [u8]]> 
 
 /// The deadline of a field that exists; 0 if it has none.
 fn deadline(hash: Option<HashRef<'_>>, field: &[u8], now: Clocks) -> Option<u64> {
-    hash?.value_at(field, now)?;
-    Some(hash?.deadline(field))
+    match hash?.deadline(field) {
+        0 => hash?.value(field).map(|_| 0),
+        expires => (!now.has_passed(expires)).then_some(expires),
+    }
 }
 
 fn expire(space: &mut Keyspace, call: &mut Call<'_>, span: Span) -> Done {

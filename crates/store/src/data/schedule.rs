@@ -19,6 +19,15 @@ impl Relocate for Schedule {
 }
 
 impl Schedule {
+    /// The schedule of names that come in order, behind their deadlines.
+    pub(crate) fn of<'a>(rows: impl Iterator<Item = (u64, Element<'a>)>) -> Schedule {
+        let mut rows: Vec<_> = rows.collect();
+        // The sort is stable.
+        rows.sort_by_key(|(expires, _)| *expires);
+        let clocks = rows.split_at(rows.partition_point(|(expires, _)| clock_of(*expires) == 0));
+        Schedule([clocks.0, clocks.1].map(|rows| Tree::of(rows.iter().copied())))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.0.iter().map(Tree::len).sum()
     }

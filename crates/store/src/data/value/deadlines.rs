@@ -6,6 +6,9 @@ use crate::data::numbered::ByName;
 use crate::data::schedule::Schedule;
 use crate::data::tree::{SortKey, Tree};
 
+/// When so many deadlines change, and half of all, a new schedule takes less time than two searches for each.
+const MANY: usize = 8;
+
 /// The fields that expire, in two orders. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Deadlines {
@@ -28,27 +31,38 @@ impl Deadlines {
         found.map_or(0, |(expires, _)| expires)
     }
 
-    /// Sets a field's deadline, or removes it (0). Returns the old one.
-    pub(super) fn replace(&mut self, field: &[u8], expires: u64) -> u64 {
+    /// Gives fields a deadline, or removes theirs (0). `changed` gets each field that had another one, and that one.
+    pub(super) fn replace<'a>(
+        &mut self,
+        fields: impl ExactSizeIterator<Item = &'a [u8]>,
+        expires: u64,
+        mut changed: impl FnMut(&[u8], u64),
+    ) {
         let tree = &mut self.by_field;
-        match tree.find(SortKey::of(field)) {
-            Err(_) if expires == 0 => 0,
-            Err(place) => {
-                let spilled = Element::Text(field).spilled(IN_LEAF);
-                let field = Element::Text(field).sharing(&spilled);
-                tree.insert(&place, (expires, field));
-                self.schedule.change(field, 0, expires);
-                0
+        let is_bulk = fields.len() >= MANY.max(tree.len() / 2);
+        let mut is_outdated = false;
+        for field in fields {
+            let place = tree.find(SortKey::of(field));
+            let known = place.ok().map(|place| tree.item(&place));
+            let (old, name) = known.unwrap_or((0, Element::Text(field)));
+            if old == expires {
+                continue;
             }
-            Ok(place) => {
-                let (old, field) = tree.item(&place);
-                self.schedule.change(field, old, expires);
-                match expires {
-                    0 => drop(tree.remove(&place)),
-                    _ => tree.set_number(&place, expires),
-                }
-                old
+            let spilled = name.spilled(IN_LEAF);
+            let name = Element::Text(field).sharing(&spilled);
+            match place {
+                Err(place) => tree.insert(&place, (expires, name)),
+                Ok(place) if expires == 0 => drop(tree.remove(&place)),
+                Ok(place) => tree.set_number(&place, expires),
             }
+            match is_bulk {
+                true => is_outdated = true,
+                false => self.schedule.change(name, old, expires),
+            }
+            changed(field, old);
+        }
+        if is_outdated {
+            self.schedule = Schedule::of(tree.iter());
         }
     }
 }

@@ -227,21 +227,31 @@ impl Hash {
     #[inline]
     pub(crate) fn set_deadline(&mut self, field: &[u8], expires: u64) {
         if expires != 0 || self.view().deadlines().is_some() {
-            self.replace_deadline(field, expires);
+            self.set_deadlines([field].into_iter(), expires);
         }
     }
 
-    fn replace_deadline(&mut self, field: &[u8], expires: u64) {
+    /// The same for several fields, one at least.
+    pub(crate) fn set_deadlines<'a>(
+        &mut self,
+        fields: impl ExactSizeIterator<Item = &'a [u8]>,
+        expires: u64,
+    ) {
+        if expires == 0 && self.view().deadlines().is_none() {
+            return;
+        }
         self.outgrow();
-        let deadlines = &mut self.0.large().extra;
-        let old = deadlines.get_or_insert_default().replace(field, expires);
+        let (deadlines, mut terms) = (&mut self.0.large().extra, 0_u64);
+        (deadlines.get_or_insert_default()).replace(fields, expires, |field, old| {
+            let term = |expires| match expires {
+                0 => 0,
+                // Rotated, so that no field's term can cancel it.
+                _ => hash_pair(expires, field).rotate_left(32),
+            };
+            terms = terms.wrapping_add(term(expires)).wrapping_sub(term(old));
+        });
         deadlines.take_if(|deadlines| deadlines.by_field().is_empty());
-        let term = |expires| match expires {
-            0 => 0,
-            // Rotated, so that no field's term can cancel it.
-            _ => hash_pair(expires, field).rotate_left(32),
-        };
-        self.0.replace_term(term(old), term(expires));
+        self.0.replace_term(0, terms);
         self.settle();
     }
 

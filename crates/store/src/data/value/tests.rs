@@ -57,6 +57,26 @@ proptest! {
     }
 
     #[test]
+    fn deadlines_that_change_together_equal_those_that_change_one_by_one(
+        steps in vec((0..300_u16, 1..300_u16, 0..6_u64), 1..20),
+        names in 1..300_u16,
+    ) {
+        let mut hash = Hash::default();
+        (0..names).for_each(|name| _ = hash.set(&text(name), b"v"));
+        let mut other = hash.clone();
+        for (first, count, time) in steps {
+            // None, or one on either clock.
+            let expires = time | (time % 2) << 63;
+            let fields: Vec<_> = (first % names..names).take(count.into()).map(text).collect();
+            hash.set_deadlines(fields.iter().map(Vec::as_slice), expires);
+            fields.iter().for_each(|field| other.set_deadline(field, expires));
+            prop_assert_eq!(hash.view(), other.view());
+            prop_assert_eq!(hash.view().fields().is_tiny(), other.view().fields().is_tiny());
+            prop_assert!(fields.iter().all(|field| hash.view().deadline(field) == expires));
+        }
+    }
+
+    #[test]
     fn order_digest_and_size_are_the_same_in_both_forms(
         steps in vec((0..4_u8, 0..250_u16, 0..250_u16), 0..400),
         names in 1..250_u16,
