@@ -3,6 +3,8 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+
 use super::algebra::{limit, replace};
 use super::list_moves::counted;
 use super::{Call, Done, Failure, family};
@@ -215,7 +217,7 @@ impl<'a> Query<'a> {
                     .iter()
                     .try_for_each(|source| source.spend(call, 1))?;
                 let largest = sources.iter().map(|it| it.len()).max().unwrap_or(0);
-                let mut scores = HashMap::with_capacity(largest);
+                let mut scores = HashMap::with_capacity_and_hasher(largest, RandomState::default());
                 for (source, weight) in sources.iter().zip(&self.weights) {
                     for (member, score) in source.members() {
                         let score = number(score * weight);

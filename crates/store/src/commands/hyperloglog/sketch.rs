@@ -93,6 +93,17 @@ fn pack([a, b, c, d]: [u8; 4]) -> [u8; 3] {
     [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
 }
 
+/// The reverse of [`unpack_eight`].
+#[inline]
+fn pack_eight(registers: [u8; 8]) -> [u8; 6] {
+    let join =
+        |bits: u64, half: u32, mask: u64| bits & mask | (bits >> (half / 3 * 4) & mask) << half;
+    let twos = join(u64::from_le_bytes(registers), 6, 0x003f_003f_003f_003f);
+    let fours = join(twos, 12, 0x0000_0fff_0000_0fff);
+    let [bytes @ .., _, _] = join(fours, 24, 0x00ff_ffff).to_le_bytes();
+    bytes
+}
+
 impl<'a> Sketch<'a> {
     pub(super) fn empty() -> Self {
         let mut bytes = b"HYLL\x01".to_vec();
@@ -169,10 +180,13 @@ impl<'a> Sketch<'a> {
                 return;
             }
         }
-        self.0.to_mut().truncate(HEADER);
-        self.0.to_mut()[ENCODING] = 0;
-        let packed = registers.as_chunks().0.iter().flat_map(|four| pack(*four));
-        self.0.to_mut().extend(packed);
+        let bytes = self.0.to_mut();
+        bytes.resize(DENSE_BYTES, 0);
+        bytes[ENCODING] = 0;
+        let packed = bytes[HEADER..].as_chunks_mut().0.iter_mut();
+        for (packed, eight) in packed.zip(registers.as_chunks().0) {
+            *packed = pack_eight(*eight);
+        }
     }
 
     /// A sparse string is searched from its start.
