@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_load::median;
+use electrode_replica::available_memory;
 
 use super::moving::Running;
 use super::servers::{Servers, Setup, cpu_time, peer_version};
@@ -23,6 +24,9 @@ const MEMTIER: &str = "memtier_benchmark";
 
 /// How long a suite may take to load its data, and how much longer than planned to run.
 const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A suite is given up when the machine has less memory left. The memory that suites ask for is often far more than they use.
+const SPARE_BYTES: u64 = 2 << 30;
 
 /// Below so many bytes of the peer's data, a ratio of resident memory is noise.
 const LEAST_DATA: u64 = 8 << 20;
@@ -38,6 +42,29 @@ struct Side {
     costs: Vec<f64>,
 }
 
+/// Waits for work that should take this time.
+fn wait_for(time: Duration, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
+    let until = Instant::now() + time + TIMEOUT;
+    while !is_done()? {
+        ensure!(Instant::now() < until, "it takes too long");
+        ensure!(
+            available_memory().is_none_or(|bytes| bytes > SPARE_BYTES),
+            "it doesn't fit into memory: try fewer --keys"
+        );
+        thread::sleep(Duration::from_millis(10));
+    }
+    Ok(())
+}
+
+fn run_commands(servers: &Servers, commands: Vec<Vec<String>>) -> Result<()> {
+    let mut connection = servers.redis_connection()?;
+    let run = move |words| redis::Cmd::new().arg(words).exec(&mut connection);
+    // If the wait fails, the thread ends with the servers.
+    let sender = thread::spawn(|| commands.into_iter().try_for_each(run));
+    wait_for(Duration::ZERO, || Ok(sender.is_finished()))?;
+    Ok(sender.join().expect("it doesn't panic")?)
+}
+
 /// Runs `memtier_benchmark`, and returns the number of commands that it has sent.
 fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Result<f64> {
     let directory = tempfile::tempdir()?;
@@ -45,11 +72,8 @@ fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Resul
     let (mut command, output) = (servers.on_client(MEMTIER), File::create(&log)?);
     command.args(arguments).arg("--json-out-file").arg(&json);
     command.stdout(output.try_clone()?).stderr(output);
-    let (mut process, until) = (Running(command.spawn()?), Instant::now() + time + TIMEOUT);
-    while process.0.try_wait()?.is_none() {
-        ensure!(Instant::now() < until, "it takes too long");
-        thread::sleep(Duration::from_millis(10));
-    }
+    let mut process = Running(command.spawn()?);
+    wait_for(time, || Ok(process.0.try_wait()?.is_some()))?;
     let [json, log] = [json, log].map(|file| fs::read(file).unwrap_or_default());
     let [json, log] = [&json, &log].map(|bytes| String::from_utf8_lossy(bytes));
     if let Some((_, error)) = log.split_once("error response: ") {
@@ -74,15 +98,14 @@ fn total(json: &str) -> Option<f64> {
 impl Side {
     fn load(servers: Servers, suite: &Suite, keys: u64) -> Result<Side> {
         let servers = servers.filled(0)?;
+        if servers.setup == Setup::Peer {
+            run_commands(&servers, suite.peer_commands()?)?;
+        }
         let (primary, empty) = (servers.process_ids()?[0], servers.resident_bytes()?[0]);
         if let Some(arguments) = suite.preload(keys)? {
             run_memtier(&servers, &arguments, Duration::ZERO)?;
         }
-        let mut connection = servers.redis_connection()?;
-        connection.set_read_timeout(Some(TIMEOUT))?;
-        for words in suite.first_commands()? {
-            redis::Cmd::new().arg(words).exec(&mut connection)?;
-        }
+        run_commands(&servers, suite.first_commands()?)?;
         // Buffers are freed meanwhile.
         thread::sleep(Duration::from_secs(1));
         Ok(Side {
@@ -118,12 +141,12 @@ fn most_keys(options: &Options) -> u64 {
 }
 
 fn measure_suite(options: &Options, name: &str, suite: &Suite) -> Result<Row> {
+    let time = options.seconds(2);
+    let arguments = suite.run(most_keys(options), time)?;
     let ours = Servers::ours_on(Link::Veth, options, Setup::OursAsShipped)?;
     let peer = Servers::peer_on(Link::Veth, Setup::Peer)?.with_context(peer_version)?;
     let mut peer = Side::load(peer, suite, most_keys(options)).context("the peer")?;
     let mut ours = Side::load(ours, suite, most_keys(options)).context("Electrode")?;
-    let time = options.seconds(2);
-    let arguments = suite.run(most_keys(options), time)?;
     for _ in 0..options.rounds(3) {
         peer.measure(&arguments, time).context("the peer")?;
         ours.measure(&arguments, time).context("Electrode")?;
@@ -194,9 +217,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     version.with_context(|| format!("this needs {MEMTIER} in PATH"))?;
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
     for (name, file) in files {
-        match Suite::read(&file, most_keys(options))
-            .and_then(|suite| measure_suite(options, &name, &suite))
-        {
+        match Suite::read(&file).and_then(|suite| measure_suite(options, &name, &suite)) {
             Ok(row) => {
                 let cells: Vec<_> = row.cells().iter().map(Cell::to_string).collect();
                 eprintln!("{}", cells.join(" | "));

@@ -5,14 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use electrode_replica::available_memory;
 use serde::Deserialize;
 use serde_yaml_ng::Value;
 
 use super::MEMTIER;
-
-/// A primary and two replicas on each side.
-const COPIES: u64 = 6;
 
 /// The defaults of `memtier_benchmark`.
 const DEFAULT_KEYS: u64 = 10_000_000;
@@ -24,6 +20,15 @@ const REQUESTS: [&str; 2] = ["-n", "--requests"];
 
 /// The settings that only concern Redis's files.
 const IGNORED_SETTINGS: [&str; 3] = ["save", "appendonly", "rdbcompression"];
+
+/// The beginnings of the settings that tune Redis's encodings and statistics. Only the peer has them.
+const PEER_SETTINGS: [&str; 5] = [
+    "hash-max-",
+    "list-max-",
+    "zset-max-",
+    "stream-node-max-",
+    "latency-tracking",
+];
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Suite {
@@ -43,8 +48,8 @@ struct Database {
     #[serde(default)]
     init_commands: Value,
     init_lua: Option<String>,
-    #[serde(default)]
-    resources: Value,
+    /// The address of an RDB file.
+    dataset: Option<Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -58,6 +63,18 @@ struct Arguments(Vec<String>);
 
 fn split(line: &str) -> Result<Vec<String>> {
     shlex::split(line).context("a line has an open quote")
+}
+
+fn word(value: &Value) -> Result<String> {
+    match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Number(number) => Ok(number.to_string()),
+        other => bail!("a command has the word {other:?}"),
+    }
+}
+
+fn is_for_peer(setting: &str) -> bool {
+    PEER_SETTINGS.iter().any(|start| setting.starts_with(start))
 }
 
 impl Arguments {
@@ -127,7 +144,7 @@ impl Arguments {
 
 impl Suite {
     /// Fails, with the reason, for a suite that can't be compared here.
-    pub(super) fn read(file: &Path, most_keys: u64) -> Result<Suite> {
+    pub(super) fn read(file: &Path) -> Result<Suite> {
         let suite: Suite = serde_yaml_ng::from_slice(&std::fs::read(file)?)?;
         let is_plain = |topology: &String| topology == "oss-standalone";
         ensure!(
@@ -135,26 +152,26 @@ impl Suite {
             "it measures a cluster or replication"
         );
         let mut settings = suite.dbconfig.settings.keys();
-        if let Some(name) = settings.find(|name| !IGNORED_SETTINGS.contains(&name.as_str())) {
+        let is_known = |name: &str| IGNORED_SETTINGS.contains(&name) || is_for_peer(name);
+        if let Some(name) = settings.find(|name| !is_known(name)) {
             bail!("it sets {name}");
         }
-        let memory = suite.dbconfig.resources["requests"]["memory"].as_str();
-        let gib = memory.and_then(|size| size.strip_suffix('g')?.parse::<u64>().ok());
-        if let Some((gib, available)) = gib.zip(available_memory()) {
-            let tools = suite
-                .dbconfig
-                .preload_tool
-                .iter()
-                .chain(&suite.clientconfig);
-            let keys = tools
-                .filter_map(|tool| Arguments::of(tool, u64::MAX).ok()?.number("--key-maximum"));
-            let shrinks_by = keys.max().and_then(|keys| keys.checked_div(most_keys));
-            ensure!(
-                COPIES * gib / shrinks_by.unwrap_or(1).max(1) <= available >> 30,
-                "it asks for {gib} GiB for each server"
-            );
-        }
+        ensure!(suite.dbconfig.dataset.is_none(), "it downloads its data");
         Ok(suite)
+    }
+
+    /// The commands that give the peer its settings.
+    pub(super) fn peer_commands(&self) -> Result<Vec<Vec<String>>> {
+        let settings = self.dbconfig.settings.iter();
+        let set = |(name, value): (&String, _)| {
+            Ok(vec![
+                "config".into(),
+                "set".into(),
+                name.clone(),
+                word(value)?,
+            ])
+        };
+        settings.filter(|it| is_for_peer(it.0)).map(set).collect()
     }
 
     /// The arguments that load its data, if a tool does that.
@@ -182,11 +199,6 @@ impl Suite {
 
     /// The commands that follow the load.
     pub(super) fn first_commands(&self) -> Result<Vec<Vec<String>>> {
-        let word = |value: &Value| match value {
-            Value::String(text) => Ok(text.clone()),
-            Value::Number(number) => Ok(number.to_string()),
-            other => bail!("a command has the word {other:?}"),
-        };
         let commands = match &self.dbconfig.init_commands {
             Value::Null => &[],
             Value::Sequence(commands) => &commands[..],
@@ -221,7 +233,7 @@ mod tests {
 
     const TEXT: &str = r#"
 dbconfig:
-  configuration-parameters: { save: '""' }
+  configuration-parameters: { save: '""', hash-max-listpack-entries: 9 }
   preload_tool: { tool: memtier_benchmark, arguments: '--key-maximum=1000 "-n" 500' }
   init_commands: ['SET "a b" 1', [INCRBY, n, 2]]
   resources: { requests: { memory: 0g } }
@@ -232,7 +244,7 @@ clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --te
     fn read(text: &str) -> Result<Suite> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        Suite::read(file.path(), 100)
+        Suite::read(file.path())
     }
 
     #[test]
@@ -249,6 +261,10 @@ clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --te
         assert_eq!(
             suite.first_commands().unwrap(),
             [["SET", "a b", "1"], ["INCRBY", "n", "2"]]
+        );
+        assert_eq!(
+            suite.peer_commands().unwrap(),
+            [["config", "set", "hash-max-listpack-entries", "9"]]
         );
     }
 
@@ -283,7 +299,7 @@ clientconfig: { tool: memtier_benchmark, arguments: '--command="GET k" -t 4 --te
         for (old, new, reason) in [
             ("save", "maxmemory", "it sets maxmemory"),
             ("oss-standalone", "oss-cluster-3-primaries", "a cluster"),
-            ("0g", "99999g", "99999 GiB"),
+            ("resources", "dataset", "it downloads"),
         ] {
             let error = read(&TEXT.replace(old, new)).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");
