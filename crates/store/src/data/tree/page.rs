@@ -183,13 +183,6 @@ impl<'a> Page<'a> {
     #[inline(always)]
     pub(super) fn next_with(&self, tag: u8, mut at: usize) -> Option<usize> {
         const ONES: u64 = u64::from_le_bytes([1; 8]);
-        // The page of a small collection has up to 512 tags. The compiler compares a block of them at once.
-        while self.len() > 64
-            && let Some(block) = self.tags().get(at..).and_then(<[u8]>::first_chunk::<32>)
-            && !block.iter().fold(false, |has, it| has | (*it == tag))
-        {
-            at += block.len();
-        }
         while at < self.len() {
             let Some(word) = self.bytes[HEADER + at..].first_chunk() else {
                 return (at..self.len()).find(|at| self.bytes[HEADER + at] == tag);
