@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_load::median;
-use electrode_replica::available_memory;
 
 use super::moving::Running;
 use super::servers::{Servers, Setup, cpu_time, peer_version};
@@ -25,8 +24,8 @@ const MEMTIER: &str = "memtier_benchmark";
 /// How long a suite may take to load its data, and how much longer than planned to run.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A suite is given up when the machine has less memory left. The memory that suites ask for is often far more than they use.
-const SPARE_BYTES: u64 = 2 << 30;
+/// A suite is given up when only one part in so many of the machine's memory is left. Suites often ask for far more than they use.
+const SPARE_PART: u64 = 8;
 
 /// Below so many bytes of the peer's data, a ratio of resident memory is noise.
 const LEAST_DATA: u64 = 8 << 20;
@@ -42,13 +41,21 @@ struct Side {
     costs: Vec<f64>,
 }
 
+fn has_spare_memory(meminfo: &str) -> bool {
+    let [total, available] = ["MemTotal:", "MemAvailable:"].map(|name| {
+        let mut words = meminfo.split_whitespace().skip_while(|word| *word != name);
+        words.nth(1)?.parse::<u64>().ok()
+    });
+    available > total.map(|total| total / SPARE_PART)
+}
+
 /// Waits for work that should take this time.
 fn wait_for(time: Duration, mut is_done: impl FnMut() -> Result<bool>) -> Result<()> {
     let until = Instant::now() + time + TIMEOUT;
     while !is_done()? {
         ensure!(Instant::now() < until, "it takes too long");
         ensure!(
-            available_memory().is_none_or(|bytes| bytes > SPARE_BYTES),
+            has_spare_memory(&fs::read_to_string("/proc/meminfo")?),
             "it doesn't fit into memory: try fewer --keys"
         );
         thread::sleep(Duration::from_millis(10));
@@ -255,6 +262,13 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_suite_may_go_on_while_some_memory_is_available() {
+        let meminfo = |kib| format!("MemTotal: 800 kB\nMemFree: 1 kB\nMemAvailable: {kib} kB\n");
+        assert!(has_spare_memory(&meminfo(101)));
+        assert!(!has_spare_memory(&meminfo(99)));
+    }
 
     #[test]
     fn the_totals_are_found_behind_those_of_single_commands() {
