@@ -235,7 +235,8 @@ fn get(space: &mut Keyspace, call: &mut Call<'_>, at: usize, change: Option<Chan
         let is_gone = change.is_some_and(Change::removes) && changed.contains(field);
         let value = hash.and_then(|hash| hash.value_at(field, now));
         call.bulk_or_null(value.filter(|_| !is_gone))?;
-        let stays = change == Some(Change::Persist) && deadline(hash, field, now) == Some(0);
+        let stays =
+            change == Some(Change::Persist) && hash.is_some_and(|it| it.deadline(field) == 0);
         if value.is_some() && !stays {
             changed.insert(*field);
         }
