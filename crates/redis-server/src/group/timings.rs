@@ -69,7 +69,7 @@ impl Timings {
                     .log_slow(id.and_then(|id| service.hub.clients.get(*id)), lap);
             }
         }
-        (service.op_size).observe(commands, machine.time_slice().last());
+        (service.op_size).observe(commands, machine.time_slice().last(), &store);
     }
 }
 

@@ -257,7 +257,10 @@ fn ops_get_shorter_while_commands_are_slow_and_keep_their_order() {
         let mut lab = large_lab();
         let streams: Vec<_> = (0..clients).map(|_| lab.connect()).collect();
         let mut last = 0;
-        for (micros, most) in [(10, 150), (0, 1024), (100, 64), (3, 500)] {
+        for (micros, most) in [(10, 150), (0, 1024), (100, 64), (3, 500), (3, 250)] {
+            if most == 250 {
+                lab.say(&streams[0], b"set expires-soon 1 px 50\r\n");
+            }
             TIMED.set(Some((lab.machine.clone(), micros, Vec::new())));
             lab.machine.time_slice().set_clock(clock_of_keys);
             // The first pipelines were parsed for the earlier size.
