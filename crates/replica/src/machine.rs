@@ -320,6 +320,7 @@ trait DynPieces: Any + Debug + Send + Sync {
     fn dyn_piece(&self, offset: u64, count: usize) -> Vec<u8>;
     fn dyn_piece_to_send(&self, offset: u64, count: usize) -> Option<Vec<u8>>;
     fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError>;
+    fn dyn_is_ready_to_restore(&self) -> bool;
     fn dyn_digest(&self) -> Digest;
     fn dyn_clone(&self) -> Box<dyn DynPieces>;
 }
@@ -339,6 +340,10 @@ impl<P: Pieces> DynPieces for P {
 
     fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         self.add(piece)
+    }
+
+    fn dyn_is_ready_to_restore(&self) -> bool {
+        self.is_ready_to_restore()
     }
 
     fn dyn_digest(&self) -> Digest {
@@ -373,6 +378,10 @@ impl Pieces for AnySnapshot {
 
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
         self.0.as_deref_mut().ok_or_else(foreign)?.dyn_add(piece)
+    }
+
+    fn is_ready_to_restore(&self) -> bool {
+        (self.0.as_deref()).is_none_or(DynPieces::dyn_is_ready_to_restore)
     }
 
     fn digest(&self) -> Digest {

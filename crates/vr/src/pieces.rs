@@ -39,6 +39,13 @@ pub trait Pieces: Clone + Default + Debug + Send + Sync + 'static {
     /// The bytes aren't part of such a snapshot.
     fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError>;
 
+    /// Whether restoring this whole snapshot would return quickly. If not, it may prepare that in the background, and
+    /// is asked again soon. It may be restored nevertheless, or never.
+    #[doc(hidden)]
+    fn is_ready_to_restore(&self) -> bool {
+        true
+    }
+
     /// Equal states have equal digests, and others don't. A rebuilt snapshot is used only if it has the
     /// original's digest. The time that this takes must not grow with the state.
     fn digest(&self) -> Digest;
@@ -272,6 +279,10 @@ impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
             self.second.add(second)?;
         }
         Ok(())
+    }
+
+    fn is_ready_to_restore(&self) -> bool {
+        self.first.is_ready_to_restore() & self.second.is_ready_to_restore()
     }
 
     fn digest(&self) -> Digest {

@@ -466,13 +466,19 @@ impl Keyspace {
     pub(crate) fn add(&mut self, db: u8, entry: Entry<'_>) -> bool {
         let place = self.databases.get(db).place(&entry.key.whole());
         if self.databases.get(db).entries().is_empty() {
-            self.end_loading();
+            self.sort_in_background();
             self.databases.markers_mut(db).begin_loading();
         }
         if place.is_err() {
             self.databases.put(db, &place, self.bulk, entry, |_| {});
         }
         place.is_err()
+    }
+
+    /// Has other threads do the long work of [`Keyspace::end_loading`]. Returns whether that is done.
+    pub(crate) fn sort_in_background(&self) -> bool {
+        let sorts = |(_, it): &(u8, &Database)| !it.markers().sort_in_background();
+        self.databases().filter(sorts).count() == 0
     }
 
     /// The databases have all their entries of a snapshot. Without this, the first command that needs the index for SCAN completes it.

@@ -146,6 +146,10 @@ impl Pieces for Kv {
         added.and(self.add_entries(&mut whole).map_err(error))
     }
 
+    fn is_ready_to_restore(&self) -> bool {
+        self.space.sort_in_background()
+    }
+
     fn digest(&self) -> Digest {
         let spooled = self.arriving.spooled.as_ref();
         if let Some(digest) = spooled.and_then(|it| it.whole) {

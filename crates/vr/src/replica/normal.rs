@@ -15,6 +15,7 @@ use super::adaptive::SyncRequest;
 use super::fast_path::Held;
 use super::log::wire_bytes;
 use super::reads::grants::Grants;
+use super::scripts::resolving::Pauses;
 use super::sessions::client_table::Bounds;
 use crate::MAX_REPLICAS;
 use crate::config::WINDOW_BYTES;
@@ -404,15 +405,15 @@ impl<S: StateMachine> Replica<S> {
     /// Executes everything up to the learned commit number that the log has, in order (section 4.1,
     /// steps 5 and 7).
     pub(super) fn execute(&mut self) {
-        self.execute_ops(false);
+        self.execute_ops(Pauses::Never);
     }
 
     /// The same up to an op for which the state machine needs more time (rule 38).
     pub(super) fn execute_what_is_ready(&mut self) {
-        self.execute_ops(true);
+        self.execute_ops(Pauses::ForTimeAndOps);
     }
 
-    fn execute_ops(&mut self, may_pause: bool) {
+    pub(super) fn execute_ops(&mut self, pauses: Pauses) {
         self.paused = false;
         let limits = &self.config.limits;
         let bounds = Bounds {
@@ -423,7 +424,7 @@ impl<S: StateMachine> Replica<S> {
         let answers = self.status == Status::Normal && self.is_primary();
         while self.commit < self.learned_commit.min(self.log.op()) {
             let op = self.commit.next();
-            if may_pause && self.must_pause_at(op) {
+            if pauses != Pauses::Never && self.must_pause_at(op, pauses) {
                 self.paused = true;
                 return;
             }

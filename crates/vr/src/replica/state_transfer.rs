@@ -31,6 +31,7 @@ use core::hash::{Hash, Hasher};
 
 use super::fast_path::{AfterFence, Held};
 use super::log::{chain, wire_bytes};
+use super::scripts::resolving::POLL;
 use super::{Arriving, Replica};
 use crate::effect::Write;
 use crate::ids::{Digest, LifeSign, Nonce, OpNumber, ReplicaId, Time, View};
@@ -345,6 +346,9 @@ impl<S: StateMachine> Replica<S> {
         };
         if self.now < transfer.again_at || self.fast.waits() {
             return;
+        }
+        if transfer.partial.as_ref().is_some_and(Partial::is_whole) {
+            return self.after_chunk(0);
         }
         if self.is_arriving(transfer.from, Arriving::State)
             || transfer.purpose == Purpose::CatchUp
@@ -739,19 +743,25 @@ impl<S: StateMachine> Replica<S> {
         true
     }
 
-    /// Asks for the next chunks, or goes on with the whole checkpoint.
+    /// Asks for the next chunks, or goes on with the whole checkpoint. Ticks repeat this until that is ready to be restored.
     fn after_chunk(&mut self, length: u64) {
         let Some(transfer) = &mut self.transfer else {
             return;
         };
-        let Some(whole) = transfer.partial.take_if(|partial| partial.is_whole()) else {
+        let Some(whole) = transfer.partial.as_ref().filter(|it| it.is_whole()) else {
             self.postpone_giving_up();
             return self.ask_checkpoint(Some(length));
         };
-        let whole = whole.checkpoint;
+        let whole = &whole.checkpoint;
         if whole.content.digest() != whole.digest && kept(Rule::CheckpointCompared) {
             return self.restart_transfer("a checkpoint that doesn't match its digest");
         }
+        let is_ready = |it: &mut Partial<S::Snapshot>| it.checkpoint.content.is_ready_to_restore();
+        let Some(whole) = transfer.partial.take_if(is_ready) else {
+            transfer.again_at = self.now.plus(POLL);
+            return self.postpone_giving_up();
+        };
+        let whole = whole.checkpoint;
         if transfer.purpose == Purpose::CatchUp {
             return self.fence(AfterFence::InstallCheckpoint(Box::new(whole)));
         }

@@ -17,6 +17,7 @@ use super::fast_path::AfterFence;
 use super::leadership::doubt::Doubt;
 use super::normal::requests::Primary;
 use super::replica_set::ReplicaSet;
+use super::scripts::resolving::Pauses;
 use super::state_transfer::Purpose;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::members::Members;
@@ -482,10 +483,11 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn follow(&mut self, view: View) {
         self.enter_normal(view);
         self.acknowledge_log();
+        self.joined_at = self.learned_commit.min(self.log.op());
         // After a recovery the disk still holds the fetched state, and these ops would copy all of it (rule 38).
         match self.unexecuted_bytes() {
             Some(_) => self.execute_what_is_ready(),
-            None => self.execute(),
+            None => self.execute_ops(Pauses::ForTime),
         }
         self.append_early();
     }

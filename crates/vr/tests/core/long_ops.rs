@@ -119,6 +119,23 @@ fn rule_38_a_backup_that_yields_asks_for_no_input_and_its_backlog_is_bounded() {
 }
 
 #[test]
+fn rule_38_a_backup_yields_in_the_log_with_which_it_joins_a_view_however_long_that_is() {
+    for level in [WITH_LIMIT, WITH_SETTINGS] {
+        let mut config = config(3, 2);
+        config.limits.window = 100;
+        let mut backup = Bench::at_level(level, config, Start::Bootstrap(GROUP));
+        backup.replica.begin_with_sessions(SESSIONS);
+        backup.tick();
+        let log = entries(&[TIRING; 300]);
+        backup.hear(0, prepare(0, 1, 0, log.clone()).into());
+        backup.hear(1, start_view(1, 300, &log));
+        let joined = backup.shows();
+        assert_eq!((joined.view.0, joined.op.0, joined.commit.0), (1, 300, 1));
+        assert!(backup.replica.is_behind_in_execution());
+    }
+}
+
+#[test]
 fn rule_38_a_primary_does_not_pause_at_an_op_that_its_kernel_has_confirmed() {
     let mut config = config(3, 0);
     config.fast_path = true;

@@ -141,6 +141,38 @@ fn rule_14_a_replica_behind_the_trimmed_log_gets_the_checkpoint() {
     );
 }
 
+#[test]
+fn rule_12_a_checkpoint_is_restored_only_when_it_is_ready_and_is_not_fetched_again_meanwhile() {
+    for recovers in [false, true] {
+        ARE_READY.set(false);
+        let mut primary = primary_with(50);
+        let (mut behind, recovery) = recovering(small(2), 0);
+        let effects = if recovers {
+            vec![send(0, answered(&mut behind, recovery, 0, &mut primary))]
+        } else {
+            behind = Bench::normal(small(2));
+            behind.hear(0, commit(0, 50))
+        };
+        assert!(carry(&mut behind, &mut primary, effects) > 5);
+        for _ in 0..300 {
+            assert!(behind.replica.deadline() <= behind.now.plus(MS));
+            behind.hear(0, commit(0, 50));
+            let effects = behind.tick_after(10);
+            assert_eq!(carry(&mut behind, &mut primary, effects), 0);
+            assert_eq!(behind.shows().commit, OpNumber(0));
+        }
+        ARE_READY.set(true);
+        primary.now = behind.now;
+        let effects = behind.tick_after(1);
+        assert!(carry(&mut behind, &mut primary, effects) <= 2);
+        let (got, has) = (behind.shows(), primary.shows());
+        assert_eq!(
+            (got.status, got.commit, got.state_digest),
+            (Status::Normal, has.commit, has.state_digest)
+        );
+    }
+}
+
 /// A large checkpoint comes from a backup, and so does the log after it. The backup lacks the last
 /// ops, which come from the primary.
 #[test]

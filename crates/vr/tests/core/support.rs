@@ -1,5 +1,6 @@
 //! A replica on a bench: its time passes only when a test says so.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use electrode_vr::message::{
@@ -8,9 +9,9 @@ use electrode_vr::message::{
 use electrode_vr::state_machine::Step;
 use electrode_vr::{
     ClientId, Config, Context, Digest, Effect, Entry, Epoch, FastPathCommand, FastPathEvent,
-    GroupId, Input, LifeSign, Limits, Message, Nonce, Note, OpNumber, Prepare, Promise, QuotaClass,
-    Replica, ReplicaId, Reply, RequestNumber, RestoreError, Snapshot, Start, StateMachine, Time,
-    Timing, Token, UnixTime, View,
+    GroupId, Input, LifeSign, Limits, Message, Nonce, Note, OpNumber, Pieces, Prepare, Promise,
+    QuotaClass, Replica, ReplicaId, Reply, RequestNumber, RestoreError, Snapshot, Start,
+    StateMachine, Time, Timing, Token, UnixTime, View,
 };
 
 pub(crate) const MS: u64 = 1_000_000;
@@ -42,6 +43,36 @@ pub(crate) const SLOW: (&str, u32) = ("slow", 1000);
 /// After this op the state machine yields for ever.
 pub(crate) const TIRING: &str = "tiring";
 
+thread_local! {
+    /// Whether the snapshots of this test are ready to be restored.
+    pub(crate) static ARE_READY: Cell<bool> = const { Cell::new(true) };
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recording(Vec<u8>);
+
+impl Pieces for Recording {
+    fn length(&self) -> u64 {
+        self.0.length()
+    }
+
+    fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
+        self.0.piece(offset, count)
+    }
+
+    fn add(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        self.0.add(piece)
+    }
+
+    fn is_ready_to_restore(&self) -> bool {
+        ARE_READY.get()
+    }
+
+    fn digest(&self) -> Digest {
+        self.0.digest()
+    }
+}
+
 /// Replies with the number of ops so far and the op.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
@@ -52,7 +83,7 @@ pub(crate) struct Tape {
 }
 
 impl StateMachine for Tape {
-    type Snapshot = Vec<u8>;
+    type Snapshot = Recording;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         if op == LATER && context.level.min(self.level) == 0 {
@@ -130,15 +161,14 @@ impl StateMachine for Tape {
         (self.level == TIMED).then_some(0)
     }
 
-    fn snapshot(&self) -> Vec<u8> {
-        self.ops
-            .iter()
-            .flat_map(|op| [&u16::try_from(op.len()).unwrap().to_le_bytes(), &op[..]].concat())
-            .collect()
+    fn snapshot(&self) -> Recording {
+        let record =
+            |op: &Vec<u8>| [&u16::try_from(op.len()).unwrap().to_le_bytes(), &op[..]].concat();
+        Recording(self.ops.iter().flat_map(record).collect())
     }
 
-    fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
-        let mut snapshot = &snapshot[..];
+    fn restore(&mut self, snapshot: Recording) -> Result<(), RestoreError> {
+        let mut snapshot = &snapshot.0[..];
         let mut ops = Vec::new();
         while let Some((length, rest)) = snapshot.split_first_chunk() {
             let length = usize::from(u16::from_le_bytes(*length));

@@ -104,6 +104,10 @@ impl Database {
         }
     }
 
+    pub(super) fn markers(&self) -> &Markers {
+        self.names.markers()
+    }
+
     pub(super) fn markers_mut(&mut self) -> &mut Markers {
         self.names.markers_mut()
     }

@@ -3,6 +3,7 @@
 //! A snapshot has its keys in another order. So while one is loaded, the markers go into a list, and are sorted once.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread;
 
 use smallvec::SmallVec;
 
@@ -19,6 +20,9 @@ pub(super) type Id = [u8; ID];
 
 /// Sorting so many takes about two seconds, far less than the watchdog allows. Later ones are inserted one by one.
 const MOST_UNSORTED: usize = if cfg!(test) { 3000 } else { 1 << 24 };
+
+/// Sorting so many takes a fraction of a millisecond.
+const FEW: usize = if cfg!(test) { 100 } else { 4096 };
 
 /// The markers with one hash and tag: those as a number, and the ID of each key's section. Mostly there is one.
 #[derive(Clone, Debug)]
@@ -67,6 +71,9 @@ fn pack(number: u64, [a, b, c]: Id) -> u64 {
 struct Unsorted {
     list: Mutex<Vec<u64>>,
     tree: OnceLock<Tree<MarkerRow>>,
+    /// Whether the list is longer than [`FEW`], and the start of the thread that sorts it then.
+    is_long: bool,
+    worker: OnceLock<()>,
 }
 
 impl Unsorted {
@@ -121,6 +128,21 @@ impl Markers {
         self.unsorted.as_deref().map_or(&self.tree, Unsorted::tree)
     }
 
+    /// Has another thread sort many markers. Returns whether [`Markers::sort`] would return quickly.
+    pub(super) fn sort_in_background(&self) -> bool {
+        let Some(unsorted) = self.unsorted.as_ref().filter(|it| it.is_long) else {
+            return true;
+        };
+        unsorted.worker.get_or_init(|| {
+            let (shared, worker) = (Arc::clone(unsorted), thread::Builder::new());
+            let started = worker.name("sort".into()).spawn(move || _ = shared.tree());
+            if started.is_err() {
+                unsorted.tree();
+            }
+        });
+        unsorted.tree.get().is_some()
+    }
+
     /// Ends the loading.
     #[inline]
     pub(super) fn sort(&mut self) -> &mut Tree<MarkerRow> {
@@ -149,6 +171,10 @@ impl Markers {
             None => list.len() < MOST_UNSORTED,
             Some(old) => list.pop_if(|last| *last == pack(number, old)).is_some(),
         };
+        if list.len() == FEW && !std::mem::replace(&mut own.is_long, true) {
+            // Growing would copy the list in one step. Pages that it doesn't reach take no memory.
+            _ = list.try_reserve_exact(MOST_UNSORTED - FEW);
+        }
         list.extend(fits.then(|| pack(number, new)));
         fits
     }
@@ -202,6 +228,23 @@ mod tests {
     }
 
     #[test]
+    fn only_few_markers_are_left_for_the_caller_to_sort() {
+        for count in [0, FEW, FEW + 1, MOST_UNSORTED] {
+            let mut markers = Markers::default();
+            markers.begin_loading();
+            for number in (0..count as u64).rev() {
+                markers.mark(SortKey::new(number, &[]), None, Some([0; ID]));
+            }
+            while !markers.sort_in_background() {
+                thread::yield_now();
+            }
+            let is_sorted = markers.unsorted.as_ref().unwrap().tree.get().is_some();
+            assert_eq!(is_sorted, count > FEW);
+            assert!(markers.sort().iter().map(|it| it.0).eq(0..count as u64));
+        }
+    }
+
+    #[test]
     fn loaded_markers_equal_inserted_ones_whatever_ends_the_loading() {
         let same = |one: &Markers, other: &Markers| {
             one.tree().iter().eq(other.tree().iter()) && one.tree().bytes() == other.tree().bytes()
@@ -225,10 +268,11 @@ mod tests {
                 let is_moved = at % 50 == 0;
                 changes.extend(is_moved.then_some((marker, Some(id), Some(other))));
                 known.push((marker, if is_moved { other } else { id }));
-                match (at == end).then(|| random.next() % 4) {
+                match (at == end).then(|| random.next() % 5) {
                     Some(0) => assert!(same(&loaded, &inserted), "{seed}"),
                     Some(1) => clones = Some((loaded.clone(), inserted.clone())),
                     Some(2) => changes.push((known[0].0, Some(known[0].1), None)),
+                    Some(3) => _ = loaded.sort_in_background(),
                     Some(_) => changes.push((known[0].0, Some(known[0].1), Some(other))),
                     None => {}
                 }

@@ -149,6 +149,10 @@ impl Index {
         }
     }
 
+    pub(super) fn markers(&self) -> &Markers {
+        &self.markers
+    }
+
     pub(super) fn markers_mut(&mut self) -> &mut Markers {
         &mut self.markers
     }

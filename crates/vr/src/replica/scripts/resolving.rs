@@ -13,13 +13,24 @@ use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// How often a busy state machine is polled, in nanoseconds.
-const POLL: u64 = 1_000_000;
+pub(in crate::replica) const POLL: u64 = 1_000_000;
 
 /// With more committed ops waiting, a backup that yields should take no input. A slow one would otherwise fall behind.
 const YIELDED_OPS: u64 = 16;
 
 /// With more than these it no longer yields, whatever its driver does. Its kernel would soon be fenced for the long log.
+/// The ops with which it has joined the view are an exception, since they can take seconds.
 const MOST_YIELDED_OPS: u64 = 256;
+
+/// What execution may pause for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Pauses {
+    Never,
+    /// Only when ops have used up the time of this step.
+    ForTime,
+    /// Also at an op that the state machine isn't ready for.
+    ForTimeAndOps,
+}
 
 /// Whether the state machine gets this entry as a session's op.
 pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
@@ -86,15 +97,19 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Whether the state machine needs more time for this committed op.
-    pub(in crate::replica) fn must_pause_at(&mut self, op: OpNumber) -> bool {
+    pub(in crate::replica) fn must_pause_at(&mut self, op: OpNumber, pauses: Pauses) -> bool {
         let entry = self.log.entry(op).expect("the log has what isn't executed");
         // The kernel has answered a confirmed op, so the next read under the lease has to see it.
         if self.status != Status::Normal || !is_request(entry) || op <= self.primary.confirmed {
             return false;
         }
-        let may_yield = self.waiting_ops() <= MOST_YIELDED_OPS || self.is_primary();
+        let may_yield =
+            self.waiting_ops() <= MOST_YIELDED_OPS || op <= self.joined_at || self.is_primary();
         if may_yield && self.machine.should_yield() {
             return true;
+        }
+        if pauses == Pauses::ForTime {
+            return false;
         }
         let context = { self.clock }.execute(op, entry);
         let context = context.at_level(self.level_of(op));
