@@ -21,6 +21,9 @@ const ACK_PAUSE: u64 = MS;
 /// Most bytes of one read. More would no longer be in the processor's cache when they are decoded.
 const READ_BYTES: usize = 512 << 10;
 
+/// The same within a checkpoint. A chunk of short keys takes milliseconds to load, so a read completes one at most.
+const CHECKPOINT_READ_BYTES: usize = 256 << 10;
+
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) id: Id,
@@ -30,6 +33,8 @@ pub(crate) struct Incoming {
     buffer: Box<[u8]>,
     /// The bytes of the message that isn't whole yet.
     rest: Range<usize>,
+    /// The most bytes of the next read.
+    read_bytes: usize,
     received: u64,
     acknowledged: u64,
     next_ack: Time,
@@ -45,6 +50,7 @@ impl Incoming {
             kinds,
             buffer: vec![0; MAX_MESSAGE + READ_BYTES].into(),
             rest: 0..0,
+            read_bytes: READ_BYTES,
             received: 0,
             acknowledged: 0,
             next_ack: Time(0),
@@ -63,7 +69,7 @@ impl Incoming {
             self.buffer.copy_within(self.rest.clone(), 0);
             self.rest = 0..self.rest.len();
         }
-        let free = &mut self.buffer[self.rest.end..][..READ_BYTES];
+        let free = &mut self.buffer[self.rest.end..][..self.read_bytes];
         let count = sockets::read(sockets, self.id, free)?;
         self.rest.end += count;
         self.received += count as u64;
@@ -85,6 +91,10 @@ impl Incoming {
                     Arriving::State
                 });
             }
+            self.read_bytes = match header.kind == Kind::CheckpointChunk as u8 {
+                true => CHECKPOINT_READ_BYTES,
+                false => READ_BYTES,
+            };
             if length > self.rest.len() {
                 break;
             }

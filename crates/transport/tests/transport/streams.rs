@@ -5,7 +5,7 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use electrode_transport::{BACKLOG_BYTES, Cargo, Frame, PENDING, Route, Sockets, Streams};
-use electrode_vr::message::{LogEnd, NewState};
+use electrode_vr::message::{CheckpointChunk, LogEnd, NewState};
 use electrode_vr::{
     ClientId, Digest, Entry, GroupId, LifeSign, Message, Nonce, OpNumber, Prepare, RequestNumber,
     SplitMix64, Time, UnixTime, View,
@@ -209,6 +209,34 @@ fn a_chunk_of_the_log_is_not_repeated_on_its_way() {
         );
         pair.run(2, usize::MAX);
     }
+}
+
+#[test]
+fn a_checkpoint_arrives_one_chunk_at_a_time() {
+    let mut pair = Pair::open();
+    let bytes = electrode_vr::Limits::default().chunk_bytes;
+    for number in 0..10 {
+        let chunk = CheckpointChunk {
+            view: View(0),
+            nonce: Nonce(1),
+            op: OpNumber(1),
+            log_digest: Digest(0),
+            digest: Digest(0),
+            total: 1 << 30,
+            offset: number * bytes as u64,
+            bytes: vec![0; bytes],
+        };
+        assert_eq!(
+            pair.send_message(&Message::CheckpointChunk(chunk)),
+            Route::Stream
+        );
+    }
+    for _ in 0..100 {
+        let before = pair.arrived.len();
+        pair.run(1, usize::MAX);
+        assert!(pair.arrived.len() <= before + 1);
+    }
+    assert_eq!(pair.arrived.len(), 10);
 }
 
 #[test]
