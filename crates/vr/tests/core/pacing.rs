@@ -142,6 +142,42 @@ fn rule_41_each_attempt_may_be_silent_for_twice_as_long_up_to_a_bound() {
     }
 }
 
+/// A backup has all of a checkpoint, whose chunks took so many nanoseconds each. Then it is silent for the usual 800 ms,
+/// and so many nanoseconds for each byte. Returns the checkpoint's op too.
+fn installing(chunk_ns: u64, byte_ns: u64) -> (Loaded, OpNumber) {
+    let mut loaded = Loaded::new(1500);
+    while loaded.behind.shows().commit == OpNumber(0) {
+        loaded.primary.now.0 += chunk_ns;
+        loaded.transfer();
+    }
+    let bytes = 1500 * (2 + "payload".len() as u64);
+    loaded.primary.now.0 += 800 * MS + byte_ns * bytes;
+    let op = loaded.behind.shows().commit;
+    (loaded, op)
+}
+
+#[test]
+fn rule_41_writes_wait_longer_for_the_installation_of_a_checkpoint_that_came_slowly() {
+    for (chunk_ns, byte_ns, waits) in [
+        (0, 5, true),
+        (0, 35, false),
+        (MS, 35, true),
+        (MS, 60, false),
+    ] {
+        let written = installing(chunk_ns, byte_ns).0.write(1000);
+        assert_eq!(written < 1000, waits, "{chunk_ns}, {byte_ns}");
+    }
+}
+
+#[test]
+fn rule_12_the_log_is_kept_while_a_peer_installs_the_checkpoint_also_if_no_write_waits() {
+    for (byte_ns, is_kept) in [(35, true), (60, false)] {
+        let (mut loaded, op) = installing(0, byte_ns);
+        assert_eq!(loaded.write(100), 100);
+        assert_eq!(loaded.primary.replica.log_digest_at(op).is_some(), is_kept);
+    }
+}
+
 #[test]
 fn rule_41_a_read_overtakes_the_writes_that_wait() {
     let mut loaded = Loaded::new(1500);

@@ -19,8 +19,10 @@ use crate::state_machine::StateMachine;
 /// After so many retries without progress a peer counts as silent.
 const SILENT: u64 = 4;
 
-/// A peer that has the whole checkpoint may be silent for so many nanoseconds for each byte.
-const INSTALL_NS_PER_BYTE: u64 = 10;
+/// A peer that has the whole checkpoint may be silent for twice as long as the transfer took, within so many
+/// nanoseconds for each byte. Short keys take the longest, both to transfer and to install.
+const LEAST_INSTALL_NS: u64 = 10;
+pub(super) const MOST_INSTALL_NS: u64 = 40;
 
 /// A peer has caught up when it lacks less than this part of the bound. No debt is larger either.
 const NEAR: i64 = 64;
@@ -36,7 +38,8 @@ pub(in crate::replica) struct Pace {
     total: u64,
     /// Whether it has asked for the log, so that it has the whole checkpoint.
     has_checkpoint: bool,
-    /// When it last made progress.
+    /// When it began, and when it last made progress.
+    began: Time,
     advanced: Time,
     /// How much may still be written, in bytes of log.
     budget: i64,
@@ -70,12 +73,20 @@ impl<S: StateMachine> Replica<S> {
         costs.fold(0, i64::saturating_add)
     }
 
-    /// For how long the peer may be silent, in nanoseconds.
-    fn silence_limit(&self, pace: &Pace) -> u64 {
+    /// Whether a peer that asks for a checkpoint from this offset may have all of it before it asks again.
+    pub(super) fn may_install(&self, offset: u64, total: u64) -> bool {
         let limits = &self.config.limits;
         let in_flight = limits.chunk_bytes.saturating_mul(limits.chunks_ahead + 1) as u64;
-        let installs = pace.has_checkpoint || pace.total - pace.offset <= in_flight;
-        let install = pace.total.saturating_mul(INSTALL_NS_PER_BYTE);
+        total.saturating_sub(offset) <= in_flight
+    }
+
+    /// For how long the peer may be silent, in nanoseconds.
+    fn silence_limit(&self, pace: &Pace) -> u64 {
+        let installs = pace.has_checkpoint || self.may_install(pace.offset, pace.total);
+        let [least, most] =
+            [LEAST_INSTALL_NS, MOST_INSTALL_NS].map(|ns| pace.total.saturating_mul(ns));
+        let transfer = pace.advanced.0.saturating_sub(pace.began.0);
+        let install = transfer.saturating_mul(2).clamp(least, most);
         let usual = self.config.timing.retry.saturating_mul(PATIENCE);
         let first = usual.saturating_add(if installs { install } else { 0 });
         self.peers[pace.peer.index()]
@@ -138,6 +149,7 @@ impl<S: StateMachine> Replica<S> {
                     offset,
                     total,
                     has_checkpoint: false,
+                    began: self.now,
                     advanced: self.now,
                     budget: half / 2 + earned(offset) - backlog,
                     backlog,

@@ -10,6 +10,7 @@ use crate::message::{CheckpointChunk, GetCheckpoint, GetState, LogEnd, NewState}
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
+use crate::replica::state_transfer::pacing::MOST_INSTALL_NS;
 use crate::rules::{Rule, kept};
 use crate::state_machine::StateMachine;
 use crate::status::Status;
@@ -53,6 +54,8 @@ pub(in crate::replica) struct Shown {
     at: Time,
     /// When the peer last asked for more than before.
     advanced: Time,
+    /// For how many more nanoseconds the log is kept, while the peer installs a checkpoint and writes it to its disk.
+    install: u64,
     chunks: Chunks,
 }
 
@@ -130,25 +133,32 @@ impl<S: StateMachine> Replica<S> {
             bytes,
             at: now,
             advanced,
+            install: same.map_or(0, |shown| shown.install),
             chunks: Chunks::default(),
         });
         Some(bytes)
     }
 
-    /// The peers that make progress in fetching state, and their questions.
-    fn fetches(&self) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_, S> {
+    /// The peers that make progress in fetching state, and their questions. `or_install`: also those that may be installing it.
+    fn fetches(
+        &self,
+        or_install: bool,
+    ) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_, S> {
         let patience = self.config.timing.retry.saturating_mul(PATIENCE);
         let now = self.now;
         self.others().filter_map(move |other| {
             let peer = &self.peers[other.index()];
             let (shown, allowed) = (peer.shown?, peer.follower.may_be_silent_for(patience));
-            (shown.advanced.plus(allowed) > now).then_some((other, shown.question))
+            let install = if or_install { shown.install } else { 0 };
+            (shown.advanced.plus(allowed).plus(install) > now).then_some((other, shown.question))
         })
     }
 
     /// The peer that needs the log from the lowest op on, and that op.
     pub(in crate::replica) fn furthest_behind(&self) -> Option<(ReplicaId, OpNumber)> {
-        let needed = self.fetches().map(|(peer, question)| (peer, question.op()));
+        let needed = self
+            .fetches(true)
+            .map(|(peer, question)| (peer, question.op()));
         needed.chain(self.paced_peer()).min_by_key(|(_, op)| *op)
     }
 
@@ -172,13 +182,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Forgets a peer's last question, unless it still makes progress.
     pub(in crate::replica) fn forget_silent_fetch(&mut self, peer: ReplicaId) {
-        if self.fetches().all(|(other, _)| other != peer) {
+        if self.fetches(true).all(|(other, _)| other != peer) {
             self.peers[peer.index()].shown = None;
         }
     }
 
     fn is_being_fetched(&self, checkpoint: OpNumber) -> bool {
-        self.fetches().any(
+        self.fetches(false).any(
             |(_, question)| matches!(question, Question::Checkpoint(op, _) if op == checkpoint),
         )
     }
@@ -264,6 +274,7 @@ impl<S: StateMachine> Replica<S> {
         }
         if let Some(shown) = &mut self.peers[from.index()].shown {
             shown.chunks = chunks;
+            shown.install *= u64::from(!chunks.is_all);
         }
     }
 
@@ -332,7 +343,12 @@ impl<S: StateMachine> Replica<S> {
             return self.ignore_duplicate();
         };
         self.peers[to.index()].follower.fetches_checkpoint(self.now);
-        self.pace_checkpoint(to, checkpoint.op, (offset, checkpoint.length()));
+        let total = checkpoint.length();
+        self.pace_checkpoint(to, checkpoint.op, (offset, total));
+        let installs = self.may_install(offset, total);
+        if let Some(shown) = &mut self.peers[to.index()].shown {
+            shown.install = total.saturating_mul(MOST_INSTALL_NS) * u64::from(installs);
+        }
         let piece = if kept(Rule::PieceOfTheAskedOp) {
             checkpoint.content.piece_to_send(offset, bytes)
         } else {
@@ -355,7 +371,7 @@ impl<S: StateMachine> Replica<S> {
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
             digest: checkpoint.digest,
-            total: checkpoint.length(),
+            total,
             offset,
             bytes: piece,
         };
