@@ -18,7 +18,7 @@ pub(super) const ID: usize = 3;
 
 pub(super) type Id = [u8; ID];
 
-/// Sorting so many takes about two seconds, far less than the watchdog allows. Later ones are inserted one by one.
+/// Sorting so many takes about two seconds, far less than the watchdog allows. Later ones go into another list.
 const MOST_UNSORTED: usize = if cfg!(test) { 3000 } else { 1 << 24 };
 
 /// Sorting so many takes a fraction of a millisecond.
@@ -69,25 +69,39 @@ fn pack(number: u64, [a, b, c]: Id) -> u64 {
 /// The markers of a snapshot that is being loaded. Their first reader sorts them, for all clones.
 #[derive(Debug, Default)]
 struct Unsorted {
+    /// Those of full lists before this one.
+    earlier: Mutex<Markers>,
     list: Mutex<Vec<u64>>,
     tree: OnceLock<Tree<MarkerRow>>,
-    /// Whether the list is longer than [`FEW`], and the start of the thread that sorts it then.
+    /// Whether there are more than [`FEW`], and the start of the thread that sorts them then.
     is_long: bool,
     worker: OnceLock<()>,
+}
+
+fn take<T: Default>(shared: &Mutex<T>) -> T {
+    std::mem::take(&mut shared.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 impl Unsorted {
     #[cold]
     fn tree(&self) -> &Tree<MarkerRow> {
         self.tree.get_or_init(|| {
-            let mut list =
-                std::mem::take(&mut *self.list.lock().unwrap_or_else(PoisonError::into_inner));
+            let (mut earlier, mut list) = (take(&self.earlier), take(&self.list));
             list.sort_unstable();
+            let id = |packed: &u64| *packed.to_be_bytes().last_chunk().expect("it has 8 bytes");
+            if !earlier.sort().is_empty() {
+                for packed in &list {
+                    earlier.mark(
+                        SortKey::new(packed >> (8 * ID), &[]),
+                        None,
+                        Some(id(packed)),
+                    );
+                }
+                return earlier.tree;
+            }
             let rows = list.chunk_by(|one, other| one >> (8 * ID) == other >> (8 * ID));
             Tree::written(rows.map(|same| {
                 |out: &mut Writer| {
-                    let id =
-                        |packed: &u64| *packed.to_be_bytes().last_chunk().expect("it has 8 bytes");
                     let ids: SmallVec<[Id; 4]> = same.iter().map(id).collect();
                     MarkerRow::write((same[0] >> (8 * ID), &ids), out)
                 }
@@ -167,11 +181,18 @@ impl Markers {
             return false;
         };
         let list = own.list.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let fits = match old {
-            None => list.len() < MOST_UNSORTED,
-            Some(old) => list.pop_if(|last| *last == pack(number, old)).is_some(),
-        };
-        if list.len() == FEW && !std::mem::replace(&mut own.is_long, true) {
+        if old.is_none() && list.len() == MOST_UNSORTED {
+            self.sort_in_background();
+            self.unsorted = Some(Arc::new(Unsorted {
+                earlier: Mutex::new(std::mem::take(self)),
+                is_long: true,
+                ..Unsorted::default()
+            }));
+            return self.mark_unsorted(number, old, Some(new));
+        }
+        let fits = old.is_none_or(|old| list.pop_if(|last| *last == pack(number, old)).is_some());
+        if list.len() == FEW {
+            own.is_long = true;
             // Growing would copy the list in one step. Pages that it doesn't reach take no memory.
             _ = list.try_reserve_exact(MOST_UNSORTED - FEW);
         }
@@ -214,9 +235,12 @@ impl Markers {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::SplitMix64;
+    use electrode_vr::{Pieces as _, SplitMix64};
 
     use super::*;
+    use crate::Kv;
+    use crate::data::keyspace::Entry;
+    use crate::data::value::ValueRef;
 
     #[test]
     fn any_number_of_keys_can_share_a_marker() {
@@ -228,19 +252,19 @@ mod tests {
     }
 
     #[test]
-    fn only_few_markers_are_left_for_the_caller_to_sort() {
-        for count in [0, FEW, FEW + 1, MOST_UNSORTED] {
-            let mut markers = Markers::default();
-            markers.begin_loading();
-            for number in (0..count as u64).rev() {
-                markers.mark(SortKey::new(number, &[]), None, Some([0; ID]));
+    fn a_snapshot_is_ready_when_only_few_markers_are_left_to_sort() {
+        for count in [1, FEW, FEW + 1, MOST_UNSORTED + 1, 3 * MOST_UNSORTED] {
+            let mut kv = Kv::default();
+            for key in (0..count).map(usize::to_be_bytes) {
+                assert!(kv.space.add(0, Entry::new(&key, ValueRef::of(b""), 0, 1)));
             }
-            while !markers.sort_in_background() {
+            while !kv.is_ready_to_restore() {
                 thread::yield_now();
             }
+            let markers = kv.space.database(0).markers();
             let is_sorted = markers.unsorted.as_ref().unwrap().tree.get().is_some();
             assert_eq!(is_sorted, count > FEW);
-            assert!(markers.sort().iter().map(|it| it.0).eq(0..count as u64));
+            assert_eq!(markers.tree().bytes(), count as u64);
         }
     }
 
@@ -281,7 +305,7 @@ mod tests {
                     inserted.mark(marker, old, new);
                 }
             }
-            assert!(loaded.is_loading() || end < count || count > MOST_UNSORTED as u64);
+            assert!(loaded.is_loading() || end < count);
             assert!(same(&loaded, &inserted), "{seed}");
             assert!(
                 clones.is_none_or(|(one, other)| same(&one, &other)),
