@@ -189,8 +189,8 @@ pub struct Replica<S: StateMachine> {
     learned_commit: OpNumber,
     /// The state machine isn't ready for the next committed op (rule 38).
     paused: bool,
-    /// The last op that was committed when this replica last became a backup.
-    joined_at: OpNumber,
+    /// The last op that this backup has got in bulk: by state transfer, or as it joined the view.
+    fetched_to: OpNumber,
     table: ClientTable,
     registrations: Registrations,
     /// The latest checkpoint, while a peer fetches it.
@@ -295,7 +295,7 @@ impl<S: StateMachine> Replica<S> {
             commit: OpNumber(0),
             learned_commit: OpNumber(0),
             paused: false,
-            joined_at: OpNumber(0),
+            fetched_to: OpNumber(0),
             table: ClientTable::default(),
             registrations: Registrations::default(),
             checkpoint: None,

@@ -45,7 +45,7 @@ impl<S: StateMachine> Replica<S> {
         }
         // The clients that it would call have no part in what the group decides.
         self.sent_away = SentAway::default();
-        (self.pinned, self.joined_at) = (None, OpNumber(0));
+        (self.pinned, self.fetched_to) = (None, OpNumber(0));
         self.primary.commits = Default::default();
         (self.speed, self.primary.has_backups) = (Default::default(), true);
         (self.obstacle, self.progress, self.rejoins) = (None, None, false);

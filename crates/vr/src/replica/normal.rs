@@ -541,7 +541,8 @@ impl<S: StateMachine> Replica<S> {
             self.learned_commit = self.log.op();
         }
         // This number may be old: messages wait while a checkpoint is fetched.
-        self.rejoins &= commit.max(self.learned_commit) > self.log.op();
+        self.rejoins &=
+            commit.max(self.learned_commit) > self.log.op() || self.has_fetched_backlog();
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
             self.note_lag();
@@ -617,6 +618,9 @@ impl<S: StateMachine> Replica<S> {
         let (view, op, commit) = (prepare.view, prepare.last(), prepare.commit);
         let pauses = !transferred && self.has_much_to_execute(commit);
         self.append_missing(prepare);
+        if transferred {
+            self.fetched_to = self.log.op();
+        }
         let last_op = self.durable();
         if self.gives_receipts() && op > last_op {
             self.send_held(op);

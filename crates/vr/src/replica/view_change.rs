@@ -483,7 +483,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn follow(&mut self, view: View) {
         self.enter_normal(view);
         self.acknowledge_log();
-        self.joined_at = self.learned_commit.min(self.log.op());
+        self.fetched_to = self.learned_commit.min(self.log.op());
         // After a recovery the disk still holds the fetched state, and these ops would copy all of it (rule 38).
         match self.unexecuted_bytes() {
             Some(_) => self.execute_what_is_ready(),

@@ -136,6 +136,30 @@ fn rule_38_a_backup_yields_in_the_log_with_which_it_joins_a_view_however_long_th
 }
 
 #[test]
+fn rule_38_a_backup_yields_in_a_fetched_chunk_however_many_ops_that_has() {
+    let (mut backup, log) = (bench(0, 1), entries(&[TIRING; 300]));
+    let (nonce, _) = asked_state(&backup.hear(0, commit(0, 300)));
+    backup.hear(0, new_state(0, nonce, 0, &log, 300));
+    assert_eq!((backup.shows().op.0, backup.shows().commit.0), (300, 1));
+    assert!(backup.replica.is_behind_in_execution());
+}
+
+#[test]
+fn rule_38_a_backup_has_not_caught_up_while_many_fetched_ops_wait() {
+    for (ops, catches_up) in [(200, false), (300, true)] {
+        let (mut backup, log) = (bench(0, 1), entries(&vec![TIRING; ops]));
+        let heartbeat = || commit(0, ops as u64);
+        let (nonce, _) = asked_state(&backup.hear(0, heartbeat()));
+        backup.now = backup.now.plus(config(3, 1).timing.starved);
+        backup.hear(0, heartbeat());
+        assert!(backup.replica.is_catching_up());
+        backup.hear(0, new_state(0, nonce, 0, &log, ops as u64));
+        backup.hear(0, heartbeat());
+        assert_eq!(backup.replica.is_catching_up(), catches_up);
+    }
+}
+
+#[test]
 fn rule_38_a_primary_does_not_pause_at_an_op_that_its_kernel_has_confirmed() {
     let mut config = config(3, 0);
     config.fast_path = true;

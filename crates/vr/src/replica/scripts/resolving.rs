@@ -19,7 +19,7 @@ pub(in crate::replica) const POLL: u64 = 1_000_000;
 const YIELDED_OPS: u64 = 16;
 
 /// With more than these it no longer yields, whatever its driver does. Its kernel would soon be fenced for the long log.
-/// The ops with which it has joined the view are an exception, since they can take seconds.
+/// Ops that it has got in bulk are an exception, since they can take seconds.
 const MOST_YIELDED_OPS: u64 = 256;
 
 /// What execution may pause for.
@@ -104,7 +104,7 @@ impl<S: StateMachine> Replica<S> {
             return false;
         }
         let may_yield =
-            self.waiting_ops() <= MOST_YIELDED_OPS || op <= self.joined_at || self.is_primary();
+            self.waiting_ops() <= MOST_YIELDED_OPS || op <= self.fetched_to || self.is_primary();
         if may_yield && self.machine.should_yield() {
             return true;
         }
@@ -118,6 +118,11 @@ impl<S: StateMachine> Replica<S> {
 
     fn waiting_ops(&self) -> u64 {
         (self.learned_commit.min(self.log.op()).0).saturating_sub(self.commit.0)
+    }
+
+    /// Whether a long run of the ops that it has got in bulk is still to be executed.
+    pub(in crate::replica) fn has_fetched_backlog(&self) -> bool {
+        self.commit.0 + MOST_YIELDED_OPS < self.fetched_to.min(self.learned_commit).0
     }
 
     /// Whether this backup has yielded with many committed ops left. Its driver should then give it only

@@ -38,8 +38,9 @@ pub(in crate::replica) struct Pace {
     total: u64,
     /// Whether it has asked for the log, so that it has the whole checkpoint.
     has_checkpoint: bool,
-    /// When it began, and when it last made progress.
-    began: Time,
+    /// When it asked for the first of those bytes, and for the latest.
+    transfer: (Time, Time),
+    /// When it last made progress.
     advanced: Time,
     /// How much may still be written, in bytes of log.
     budget: i64,
@@ -85,7 +86,7 @@ impl<S: StateMachine> Replica<S> {
         let installs = pace.has_checkpoint || self.may_install(pace.offset, pace.total);
         let [least, most] =
             [LEAST_INSTALL_NS, MOST_INSTALL_NS].map(|ns| pace.total.saturating_mul(ns));
-        let transfer = pace.advanced.0.saturating_sub(pace.began.0);
+        let transfer = pace.transfer.1.0.saturating_sub(pace.transfer.0.0);
         let install = transfer.saturating_mul(2).clamp(least, most);
         let usual = self.config.timing.retry.saturating_mul(PATIENCE);
         let first = usual.saturating_add(if installs { install } else { 0 });
@@ -137,7 +138,11 @@ impl<S: StateMachine> Replica<S> {
         match known.filter(|known| (known.op, known.total) == (op, total)) {
             Some(pace) if offset <= pace.offset => {}
             Some(pace) => self.credit_pace(
-                Pace { offset, ..pace },
+                Pace {
+                    offset,
+                    transfer: (pace.transfer.0, self.now),
+                    ..pace
+                },
                 earned(offset) - earned(pace.offset),
             ),
             None if self.peers[peer.index()].follower.is_too_slow() => {}
@@ -149,7 +154,7 @@ impl<S: StateMachine> Replica<S> {
                     offset,
                     total,
                     has_checkpoint: false,
-                    began: self.now,
+                    transfer: (self.now, self.now),
                     advanced: self.now,
                     budget: half / 2 + earned(offset) - backlog,
                     backlog,
