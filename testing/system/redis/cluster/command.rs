@@ -5,6 +5,7 @@ use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use electrode_lab::{patience, wait_for};
+use electrode_store::slot::SHARDS_REQUEST;
 
 use super::ONE_FULL;
 use super::harness::{
@@ -157,9 +158,14 @@ fn keys_keep_their_users_functions_and_settings() {
     ask::<()>(&cluster[1], "acl deluser own");
     let mut cluster = cluster;
     cluster.0.insert(0, Group::serve(new));
+    // Before the new group has joined, a command learns of shard 1 from shard 0. So its success would show nothing.
+    let config = electrode::Config::load(cluster[0].config()).unwrap();
+    let client = setup::native_client(&cluster[0], &config);
     wait_for("the new group learns of shard 1", || {
-        let plan = ["cluster", "add", "2", "--plan", "--group-key-file", key];
-        cluster[0].run(&plan).status.success().then_some(())
+        let lines = electrode::store::block_on(client.read(SHARDS_REQUEST)).ok()?;
+        String::from_utf8_lossy(&lines)
+            .contains("shard 1 ")
+            .then_some(())
     });
     expect(&cluster, &keyed("add 2 --plan"), 0, "shard 1 to shard 2");
     run(&cluster, &keyed("add 2"), 0);
