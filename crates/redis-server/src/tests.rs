@@ -13,6 +13,7 @@ mod leases;
 mod limits;
 mod lookups;
 mod memory;
+mod overload;
 mod permissions;
 mod pipelines;
 mod real_redis;

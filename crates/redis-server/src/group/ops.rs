@@ -22,6 +22,8 @@ pub(super) struct Ops {
     pub(super) window: Window,
     /// When an op that had filled a link was last answered.
     pub(super) filled_link_at: Option<Time>,
+    /// When any op was last answered.
+    pub(super) answered_at: Option<Time>,
     random: SplitMix64,
 }
 
@@ -40,6 +42,7 @@ impl Ops {
             flights: Vec::new(),
             window: Window::default(),
             filled_link_at: None,
+            answered_at: None,
             random,
         }
     }
@@ -54,6 +57,12 @@ impl Ops {
     pub(super) fn have_filled_link(&self, service: &Service) -> bool {
         let is_recent = |at: Time| service.now < at.plus(service.settings.timeout_ns());
         self.filled_link_at.is_some_and(is_recent)
+    }
+
+    /// Whether the group has answered an op within half of a command's timeout. After ops have timed out, it hasn't.
+    pub(super) fn are_answered(&self, service: &Service) -> bool {
+        let is_recent = |at: Time| service.now < at.plus(service.settings.timeout_ns() / 2);
+        self.answered_at.is_some_and(is_recent)
     }
 
     pub(super) fn is_under_way(&self, seed: u64) -> bool {

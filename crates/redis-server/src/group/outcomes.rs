@@ -88,6 +88,7 @@ impl Front {
             }
         };
         let now = self.now();
+        self.ops.answered_at = Some(now);
         if flight.has_filled_link(now) {
             self.ops.filled_link_at = Some(now);
         }

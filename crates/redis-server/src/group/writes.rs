@@ -362,6 +362,10 @@ impl Front {
             };
             let is_gone = slot.connection.is_killed(&self.service)
                 || (slot.connection.is_waiting() && !slot.is_there());
+            // No request is refused for its wait while the lanes move, unless its client has given up.
+            // Long requests always wait for each other.
+            let may_wait = (slot.is_there() && self.ops.are_answered(&self.service))
+                || (lane == Lane::Alone && self.standing.has_batches());
             if !is_gone && slot.connection.request.needs_check && !self.check_again(id) {
                 continue;
             }
@@ -369,10 +373,7 @@ impl Front {
                 self.held.push(id);
                 continue;
             }
-            // Long requests wait for each other.
-            if !is_gone
-                && (!self.is_late(id) || (lane == Lane::Alone && self.standing.has_batches()))
-            {
+            if !is_gone && (may_wait || !self.is_late(id)) {
                 return Some(id);
             }
             self.end(

@@ -129,6 +129,12 @@ impl Lab {
         self.settle();
     }
 
+    /// Polls the front once after this time, as if the group took so long for the ops under way.
+    pub(crate) fn poll_after(&mut self, ms: u64) {
+        self.now += ms;
+        self.poll();
+    }
+
     /// Polls the front until it only waits for clients or for time.
     pub(crate) fn settle(&mut self) {
         while self.poll() {}
