@@ -526,7 +526,7 @@ impl Connection {
             self.track_before(service);
         }
         let request = &mut self.request;
-        (request.db, request.since) = (self.db, service.now);
+        (request.db, request.since, request.first_turn) = (self.db, service.now, None);
         if self.db != 0 {
             request.need_level(level::BATCHES);
         }

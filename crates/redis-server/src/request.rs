@@ -135,6 +135,8 @@ pub(crate) struct Request {
     pub(crate) index: Option<ReadIndex>,
     /// When it was made.
     pub(crate) since: Time,
+    /// When its first wait for its turn in a moving lane ended. Its timeout counts from then.
+    pub(crate) first_turn: Option<Time>,
     /// The room of its long commands.
     pub(crate) lease: Option<Lease>,
 }

@@ -460,7 +460,7 @@ impl Connection {
                     let is_known = Some(self.request.level) <= service.level;
                     let shares_index = is_covered && is_known && !self.request.writes();
                     self.request.index = self.chain.index.filter(|_| shares_index);
-                    self.request.since = service.now;
+                    (self.request.since, self.request.first_turn) = (service.now, None);
                 }
             }
         }

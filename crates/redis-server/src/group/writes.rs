@@ -276,10 +276,8 @@ impl Front {
     }
 
     pub(super) fn is_late(&self, id: u64) -> bool {
-        let since = self
-            .slots
-            .get(&id)
-            .map(|slot| slot.connection.request.since);
+        let request = self.slots.get(&id).map(|slot| &slot.connection.request);
+        let since = request.map(|request| request.first_turn.unwrap_or(request.since));
         since.is_some_and(|since| since.plus(self.timeout()) <= self.now())
     }
 
@@ -357,7 +355,7 @@ impl Front {
     fn next_of(&mut self, lane: Lane) -> Option<u64> {
         for _ in 0..MANY_CLIENTS {
             let id = self.lanes[lane as usize].pop_front()?;
-            let Some(slot) = self.slots.get(&id) else {
+            let Some(slot) = self.slots.get_mut(&id) else {
                 continue;
             };
             let is_gone = slot.connection.is_killed(&self.service)
@@ -366,7 +364,15 @@ impl Front {
             // Long requests always wait for each other.
             let may_wait = (slot.is_there() && self.ops.are_answered(&self.service))
                 || (lane == Lane::Alone && self.standing.has_batches());
-            if !is_gone && slot.connection.request.needs_check && !self.check_again(id) {
+            let request = &mut slot.connection.request;
+            if may_wait {
+                request.first_turn.get_or_insert(self.service.now);
+            }
+            let (needs_check, writes) = (request.needs_check, request.writes());
+            // Its user's rules may have changed while it waited, and the disks may have filled.
+            if !is_gone
+                && (needs_check && !self.check_again(id) || writes && self.refuse_for_disks(id))
+            {
                 continue;
             }
             if !is_gone && self.is_throttled(id) {

@@ -4,6 +4,7 @@ use electrode_redis_machine::{Machine, Workers};
 use electrode_store::{Kv, level};
 
 use super::lab::{Lab, command};
+use super::permissions::acl;
 use crate::Settings;
 use crate::net::memory::Stream;
 
@@ -58,4 +59,34 @@ fn waiting_writes_are_refused_together_when_the_group_stops_answering() {
     assert_eq!(count("+OK"), keys(&lab));
     assert_eq!(count("+OK") + count("-UNKNOWN") + count("-TRYAGAIN"), 1000);
     assert!(count("-TRYAGAIN") > count("-UNKNOWN"));
+}
+
+#[test]
+fn waiting_writes_stay_out_of_the_log_when_the_disks_fill() {
+    let (mut lab, streams) = overloaded(1000, 1, 60_000);
+    (lab.disk_is_low, lab.unresponsive) = (true, 0b100);
+    while !lab.machine.store().is_disk_full() {
+        lab.poll_after(100);
+    }
+    let before = lab.log_bytes;
+    let replies: Vec<_> = streams.iter().map(|it| lab.say(it, b"")).collect();
+    let refused = replies.iter().filter(|it| it.starts_with("-MISCONF"));
+    assert!(keys(&lab) < 900);
+    assert_eq!(refused.count() + keys(&lab), 1000);
+    assert!(lab.log_bytes - before < 60_000);
+}
+
+#[test]
+fn a_write_that_has_waited_is_sent_again_after_a_change_of_its_user() {
+    let (mut lab, streams) = overloaded(1000, 1, 60_000);
+    acl(&mut lab, &["load", "user default on nopass ~* +@all"]);
+    lab.poll_after(10);
+    lab.is_broken = true;
+    lab.poll_after(10);
+    acl(&mut lab, &["setuser", "default", "-flushall"]);
+    lab.is_broken = false;
+    (0..40).for_each(|_| lab.wait(100));
+    for stream in &streams {
+        assert_eq!(lab.say(stream, b""), "+OK ");
+    }
 }

@@ -15,7 +15,7 @@ fn commands(words: &[&str]) -> Commands {
 }
 
 /// Executes another replica's ACL command.
-fn acl(lab: &mut Lab, words: &[&str]) {
+pub(super) fn acl(lab: &mut Lab, words: &[&str]) {
     let commands = commands(&[&["acl"], words].concat());
     let unit = Unit {
         commands: commands.list(),
