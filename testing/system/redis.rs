@@ -33,6 +33,7 @@ mod scripts;
 mod sentinel;
 mod settings;
 pub(crate) mod source;
+mod stops;
 mod tls;
 mod transfers;
 mod watch;

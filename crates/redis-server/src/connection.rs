@@ -154,7 +154,7 @@ enum Purpose {
     Barrier(&'static Command, Vec<Call>),
     /// It is an admin request for this change.
     Change(Box<Change>),
-    /// The next command is checked and run when the replica has the present settings.
+    /// The connection goes on when the replica has the present settings, or at a drain the present messages.
     Current,
     /// The same for the answer to a change, so that the client finds it made.
     Changed(Vec<u8>),
@@ -283,6 +283,12 @@ impl Connection {
                 Step::Follow
             };
         }
+        if service.is_draining()
+            && !self.closes
+            && let Some(step) = self.withdraw(service)
+        {
+            return step;
+        }
         if let Some(step) = self.go_on_transferring(service) {
             return step;
         }
@@ -322,6 +328,23 @@ impl Connection {
         } else {
             Step::Flush
         }
+    }
+
+    /// Ends the connection's work at a drain, when all its requests have their replies. A blocked command has had no
+    /// effect, and gets no reply: client libraries reconnect after a close, but pass an error on to their program.
+    fn withdraw(&mut self, service: &mut Service) -> Option<Step> {
+        self.closes = true;
+        self.transfer = None;
+        self.stop_waiting(service, true);
+        let follows_log = service.level.is_some() && !service.is_out_of_service();
+        let listens = self.subscriptions.len() > 0 && !self.client.is_sentinel;
+        if !listens || !follows_log || self.is_gathering() {
+            return None;
+        }
+        // This replica may not have executed the last messages whose publishers have their replies.
+        self.request.kind = request::Kind::Barrier;
+        self.ask(service, Purpose::Current);
+        Some(Step::Ask)
     }
 
     /// Whether it takes more input although it waits for the group.

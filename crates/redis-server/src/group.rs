@@ -20,6 +20,7 @@ mod chains;
 mod changes;
 mod crowd;
 mod disks;
+mod drain;
 mod eviction;
 mod freshness;
 mod idle;
@@ -122,6 +123,10 @@ pub trait Transport {
     }
     /// Whether it holds bytes that it has taken, and the socket hasn't.
     fn holds(&mut self, id: u64) -> bool;
+    /// Ends a connection's output. Its input can still be read.
+    fn shut_down(&mut self, id: u64);
+    /// Refuses further connections.
+    fn stop_listening(&mut self);
     /// Closes a connection.
     fn close(&mut self, id: u64);
     /// Sends a datagram.
@@ -355,6 +360,7 @@ impl Front {
             (!self.held.is_empty()).then(|| now.plus(10 * MS)),
             self.ops.link.deadline(),
             self.service.hub.deadline(),
+            self.service.drains_until,
             self.deadline_of_parts(),
         ];
         Time::earliest(&deadlines)

@@ -181,6 +181,8 @@ pub(crate) struct Service {
     /// The number of voters.
     pub(crate) replicas: usize,
     pub(crate) started: Option<Time>,
+    /// The end of the drain, once the replica stops.
+    pub(crate) drains_until: Option<Time>,
     /// The snapshots that were sent lately. Those under way are alive.
     pub(crate) transfers: Vec<Weak<()>>,
 }
@@ -220,6 +222,7 @@ impl Service {
             longer_scripts: 0,
             replicas: 1,
             started: None,
+            drains_until: None,
             transfers: Vec::new(),
         }
     }
@@ -281,6 +284,11 @@ impl Service {
     /// Whether the users in effect may be outdated, and the group is likely to answer a probe soon.
     pub(crate) fn doubts_users(&self) -> bool {
         self.may_lag || self.level.is_none() && !self.is_out_of_service()
+    }
+
+    /// Whether the replica stops, and so takes no further command.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.drains_until.is_some()
     }
 
     /// Asks for a probe that is sent at this time or later.

@@ -4,6 +4,7 @@ mod acl_against_redis;
 mod crowds;
 mod determinism;
 mod disks;
+mod drain;
 #[cfg(feature = "lua")]
 mod facts;
 mod functions;

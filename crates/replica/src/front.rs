@@ -13,6 +13,9 @@ pub trait Front: electrode_driver::Front + AsFd {
     fn share_epoll(&mut self, _epoll: OwnedFd, _base: u64) {}
     /// Such a connection has changed.
     fn on_client(&mut self, _id: u64, _flags: EventFlags) {}
+    /// Takes no further command from now on. Returns whether its clients have all their replies, or have had time
+    /// enough.
+    fn drain(&mut self) -> bool;
     /// Whether its clients have to authenticate.
     fn has_users(&self) -> bool {
         false

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use electrode_client::tcp::Tcp;
-use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup};
+use electrode_driver::{Door, Driver, NOWHERE, Rest, Setup, Stopped};
 use electrode_parts::full_packet;
 use electrode_status::metrics;
 use electrode_transport::Streams;
@@ -94,6 +94,8 @@ pub struct Process<'m> {
     leaving: Option<Leaving>,
     /// A replica that leaves stays until then, since writes may wait for it as a lease holder.
     leased_until: Time,
+    /// The error with which a removed replica ends, once its Redis port is drained.
+    removal: Option<RunError>,
     stop: Option<Stop>,
     front: Option<Box<dyn Front + 'm>>,
 }
@@ -268,6 +270,7 @@ impl<'m> Process<'m> {
             was_normal: false,
             leaving: None,
             leased_until: Time(0),
+            removal: None,
             stop: options.stop,
             front: None,
         })
@@ -343,10 +346,39 @@ impl<'m> Process<'m> {
                 return self.save(true);
             }
             self.turn(ready)?;
+            if self.removal.is_some() {
+                return self.drain();
+            }
             if let Some(kept_by_others) = self.may_leave() {
+                self.drain()?;
                 return self.save(!kept_by_others);
             }
         }
+    }
+
+    /// Takes turns until the Redis port has replied to all that it has begun, or a second signal comes.
+    ///
+    /// # Errors
+    /// As [`Process::run`]. A replica that was removed always gets that error.
+    fn drain(&mut self) -> Result<(), RunError> {
+        while self.front.as_mut().is_some_and(|front| !front.drain()) {
+            let ready = self.sleep()?;
+            if ready.has(Source::Stop) || ready.has(Source::Signal) && self.told_by_signal()? {
+                break;
+            }
+            self.turn(ready)?;
+        }
+        self.removal.take().map_or(Ok(()), Err)
+    }
+
+    /// Keeps the error of a removal for the end of the drain. The core of a removed replica can go on taking turns.
+    fn defer_removal(&mut self, error: RunError) -> Result<(), RunError> {
+        let is_removal = matches!(error, RunError::Stopped(Stopped::Removed { .. }));
+        if !is_removal || self.driver.core().snapshot().status != Status::Removed {
+            return Err(error);
+        }
+        self.removal = Some(error);
+        Ok(())
     }
 
     fn watch_fast_path(&self) -> Result<(), RunError> {
@@ -525,7 +557,8 @@ impl<'m> Process<'m> {
             self.driver.distrust_leases();
         }
         if !ready.has_only(Source::Clients) || has_messages || !self.driver.may_skip_turn(now) {
-            self.driver.turn(&mut self.linux, for_driver)?;
+            let turned = self.driver.turn(&mut self.linux, for_driver);
+            turned.or_else(|error| self.defer_removal(error))?;
         }
         if let Some(front) = &mut self.front {
             if ready.has(Source::Front) {
@@ -534,7 +567,8 @@ impl<'m> Process<'m> {
             for (id, flags) in self.reactor.take_clients() {
                 front.on_client(id, flags);
             }
-            self.driver.serve(&mut self.linux, &mut **front)?;
+            let served = self.driver.serve(&mut self.linux, &mut **front);
+            served.or_else(|error| self.defer_removal(error))?;
         }
         let core = self.driver.core();
         let (leads, op, commit) = (core.is_in_office(), core.op(), core.commit());

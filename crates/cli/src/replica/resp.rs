@@ -307,6 +307,10 @@ impl electrode_replica::Front for Port {
         self.0.on_client(id, flags);
     }
 
+    fn drain(&mut self) -> bool {
+        self.0.drain()
+    }
+
     fn has_users(&self) -> bool {
         self.0.has_users()
     }

@@ -138,6 +138,7 @@ impl Connection {
     /// Sends the waiting command again. False: there is none, or it is under way.
     pub(crate) fn try_blocked(&mut self, service: &mut Service) -> bool {
         let is_free = self.purpose.is_none()
+            && !service.is_draining()
             && service.hub.clients[self.client.id].order <= Some(Order::Retry);
         let Some(blocked) = self.blocked.as_ref().filter(|_| is_free) else {
             return false;

@@ -279,7 +279,11 @@ impl Connection {
     pub(super) fn read_ahead(&mut self, service: &mut Service) {
         // Messages go out between requests, when no follower is left.
         let has_news = service.hub.clients[self.client.id].has_messages() || self.checks_channels;
-        if has_news || !self.takes_followers() || !self.has_room_for_follower(service) {
+        if has_news
+            || service.is_draining()
+            || !self.takes_followers()
+            || !self.has_room_for_follower(service)
+        {
             return;
         }
         let found = self.held.take().unwrap_or_else(|| self.parser.advance());

@@ -8,6 +8,7 @@ use electrode_store::batch::Commands;
 use electrode_store::level;
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, SplitMix64, Time, View};
 
+use super::drain::DRAIN;
 use super::link::Link;
 use super::ops::Context;
 use super::{Front, Transport};
@@ -88,10 +89,17 @@ impl Presence {
     }
 
     pub(super) fn deadline(&self, service: &Service) -> Option<Time> {
-        let grace = (self.unhealthy_since).map(|since| since.plus(service.span(GRACE)));
+        let grace = (self.unhealthy_since).map(|since| since.plus(grace(service)));
         let steady = (self.unreported).map(|(_, since)| since.plus(service.span(STEADY)));
         grace.into_iter().chain(self.retry_at.or(steady)).min()
     }
+}
+
+/// How long a replica stays in service without being healthy, in nanoseconds. A drain has its own bound, and the
+/// primary still replies to a replica that was removed.
+fn grace(service: &Service) -> u64 {
+    let drain = if service.is_draining() { DRAIN } else { 0 };
+    service.span(GRACE + drain)
 }
 
 impl Front {
@@ -110,7 +118,7 @@ impl Front {
         }
         let since =
             (was_serving && !is_healthy).then(|| self.presence.unhealthy_since.unwrap_or(now));
-        self.presence.unhealthy_since = since.filter(|it| now < it.plus(self.service.span(GRACE)));
+        self.presence.unhealthy_since = since.filter(|it| now < it.plus(grace(&self.service)));
         let serves = is_healthy || self.presence.unhealthy_since.is_some();
         let version = self.service.machine.store().settings_version();
         let sources = (serves, replica.view, replica.epoch.number, version);
@@ -177,12 +185,17 @@ impl Front {
         }
         self.ops.link = Link::new(self.presence.secret.next(), self.presence.secret.next());
         self.ops.link.follow(replica);
+        self.fail_requests(self.service.span(GRACE));
+    }
+
+    /// Ends all requests to the group as if they had timed out after this time.
+    pub(super) fn fail_requests(&mut self, waited_ns: u64) {
         let flights = self.ops.flights.iter().map(|flight| flight.0);
         let tokens = flights
             .chain(self.reads.tokens())
             .chain(self.syncs.tokens())
             .chain(self.freshness.token);
-        let waited_ms = self.service.span(GRACE) / super::MS;
+        let waited_ms = waited_ns / super::MS;
         for token in tokens.collect::<Vec<_>>() {
             self.on_ended(token, Err(RequestError::DeadlineUnknown { waited_ms }));
         }

@@ -24,6 +24,10 @@ const ARRIVAL: u64 = 30_000 * MS;
 /// How often input that waits for its client to read looks for room, in nanoseconds.
 const ROOM_RETRY: u64 = 100 * MS;
 
+/// How long a drained connection stays open while its client neither sends nor closes, in nanoseconds. A pool doesn't
+/// notice that an idle connection has ended.
+const LINGER: u64 = 500 * MS;
+
 /// Most bytes of input that are kept for a client that doesn't read its answers yet.
 const BACKLOG_BYTES: usize = 256 << 20;
 
@@ -66,6 +70,8 @@ struct Socket {
     is_full: bool,
     hung_up: bool,
     at_end: bool,
+    /// Whether the server has ended its output.
+    is_shut_down: bool,
 }
 
 impl Socket {
@@ -159,6 +165,9 @@ impl Slot {
         if self.timer.take().is_none() {
             self.moved = service.now;
         }
+        if self.socket.is_shut_down {
+            return self.linger(service, sockets, buffer);
+        }
         if self.connection.is_full() && !self.write(service, sockets)? {
             return self.stall(service, sockets, buffer);
         }
@@ -191,6 +200,13 @@ impl Slot {
             && !self.connection.is_full();
         let is_sent = waits || self.write(service, sockets)?;
         match step {
+            Step::Close if service.is_draining() => {
+                if is_sent && !sockets.holds(self.id) {
+                    sockets.shut_down(self.id);
+                    self.socket.is_shut_down = true;
+                }
+                self.linger(service, sockets, buffer)
+            }
             Step::Receive if self.connection.waiting_for_room().is_some() => Ok(step),
             Step::Receive if self.has_input() => Ok(Step::Flush),
             Step::Close | Step::Receive if step == Step::Close || self.socket.at_end => {
@@ -215,6 +231,27 @@ impl Slot {
 
     fn has_input(&self) -> bool {
         !self.backlog.is_empty() || !self.socket.is_drained
+    }
+
+    /// Discards input until the client closes. A socket that is closed with unread input is reset, which can destroy
+    /// the replies on their way.
+    fn linger(
+        &mut self,
+        service: &mut Service,
+        sockets: &mut dyn Transport,
+        buffer: &mut [u8],
+    ) -> io::Result<Step> {
+        let length = self.socket.read(|| sockets.read(self.id, buffer))?;
+        self.count_input(service, length);
+        if length > 0 {
+            Ok(Step::Flush)
+        } else if !self.socket.is_shut_down {
+            self.wait_until(self.moved.plus(STALL), service)
+        } else if self.socket.at_end {
+            Ok(Step::Close)
+        } else {
+            self.wait_until(self.moved.plus(LINGER), service)
+        }
     }
 
     /// Waits for the socket, and gives up at this time.

@@ -210,6 +210,14 @@ impl Transport for Sockets {
         false
     }
 
+    fn shut_down(&mut self, id: u64) {
+        self.close(id);
+    }
+
+    fn stop_listening(&mut self) {
+        self.0.borrow_mut().has_ended = true;
+    }
+
     fn close(&mut self, id: u64) {
         self.with(id, |pipe| pipe.is_closed = true);
     }

@@ -159,6 +159,11 @@ impl Server {
         self.front.on_readable();
     }
 
+    /// As [`Front::drain`].
+    pub fn drain(&mut self) -> bool {
+        self.front.drain(&mut self.sockets)
+    }
+
     /// As [`Front::has_users`].
     #[must_use]
     pub fn has_users(&self) -> bool {

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{
+    IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket,
+};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
@@ -50,6 +52,7 @@ pub(super) struct Sockets {
     events: Events,
     listener: Option<Listener>,
     sentinel: Option<Listener>,
+    is_encrypted: bool,
     /// With the session, if the connection is encrypted.
     streams: ById<(TcpStream, Option<Session>)>,
     last_id: u64,
@@ -118,6 +121,7 @@ impl Sockets {
             events: Events(Vec::with_capacity(EVENTS)),
             listener,
             sentinel,
+            is_encrypted: tls.is_some(),
             streams: ById::default(),
             last_id: 0,
             ready: VecDeque::new(),
@@ -270,10 +274,30 @@ impl Transport for Sockets {
     }
 
     fn holds(&mut self, id: u64) -> bool {
-        matches!(self.listener, Some(Listener::Encrypted(_)))
+        self.is_encrypted
             && self.stream(id).is_ok_and(|(stream, tls)| {
                 tls.is_some_and(|tls| tls.send(stream).is_ok() && tls.holds())
             })
+    }
+
+    fn shut_down(&mut self, id: u64) {
+        if let Ok((stream, tls)) = self.stream(id) {
+            if let Some(tls) = tls {
+                tls.close(stream);
+            }
+            // The next read reports a broken connection.
+            let _ = stream.shutdown(Shutdown::Write);
+        }
+    }
+
+    fn stop_listening(&mut self) {
+        for listener in [self.listener.take(), self.sentinel.take()]
+            .iter()
+            .flatten()
+        {
+            // The thread of the handshakes may keep the descriptor open for a moment.
+            let _ = epoll::delete(&self.epoll, listener);
+        }
     }
 
     fn close(&mut self, id: u64) {

@@ -1,0 +1,45 @@
+//! An orderly stop: the server takes no further command, replies to those that it has taken, and then closes
+//! (docs/internals/redis-port.md, "Draining").
+
+use super::{Front, Transport};
+use crate::clients::Order;
+
+/// The longest drain, in twentieths of a command's timeout. Its 3 s outlast a failover, and leave time to save the
+/// state before a container runtime kills the process.
+pub(super) const DRAIN: u64 = 12;
+
+impl Front {
+    /// Begins to drain at the first call. Call it after each poll, until it returns true: the process may then end.
+    pub fn drain(&mut self, sockets: &mut dyn Transport) -> bool {
+        if !self.service.settings.has_port {
+            return true;
+        }
+        if !self.service.is_draining() {
+            self.service.drains_until = Some(self.now().plus(self.service.span(DRAIN)));
+            sockets.stop_listening();
+            for id in self.service.hub.clients.ids() {
+                self.wake(id);
+            }
+        }
+        if self.service.drains_until <= Some(self.now()) {
+            self.give_up(sockets);
+            return true;
+        }
+        // The outbox withdraws the blocked clients. Without it the next ones in their queues would wait for a timeout.
+        self.slots.is_empty() && self.service.hub.peers.outbox.is_empty()
+    }
+
+    /// Reports the requests in flight as unknown, and closes all connections.
+    fn give_up(&mut self, sockets: &mut dyn Transport) {
+        let clients = self.service.hub.clients.ids();
+        tracing::warn!(
+            "closing {} Redis connections that haven't finished: the group doesn't reply, or their clients don't read",
+            clients.len()
+        );
+        self.fail_requests(self.service.span(DRAIN));
+        for id in clients {
+            self.service.hub.clients.order(id, Order::Close);
+            self.step(id, sockets);
+        }
+    }
+}
