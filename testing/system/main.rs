@@ -39,6 +39,13 @@ fn timeout_factor() -> u32 {
     slowness().max(8)
 }
 
+/// The command of a release. Without it the test is skipped.
+fn release(name: &str) -> Option<std::path::PathBuf> {
+    let binary = std::path::Path::new(ELECTRODE).with_file_name(format!("../releases/{name}"));
+    let reason = "the earlier releases aren't built: use `cargo xtask test`";
+    electrode_testkit::require(binary.exists(), reason).then_some(binary)
+}
+
 /// An unaccelerated replica with this timeout factor.
 fn launch(timeout_factor: u32) -> Launch {
     // A virtual machine has the command on its PATH instead.

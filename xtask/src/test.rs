@@ -149,7 +149,8 @@ fn run(
     let upgrades = |(suite, tests): &Planned<'_>| {
         tests
             .iter()
-            .any(|test| suite.qualified(test).starts_with(tiers::UPGRADE))
+            .map(|test| suite.qualified(test))
+            .any(|test| tiers::UPGRADES.iter().any(|start| test.starts_with(start)))
     };
     if planned.iter().any(upgrades) {
         report.check(

@@ -401,6 +401,11 @@ impl<S: StateMachine> Driver<S> {
         self.core.decline_lease();
     }
 
+    /// As [`Replica::decline_receipts`].
+    pub fn decline_receipts(&mut self) {
+        self.core.decline_receipts();
+    }
+
     /// Fences the kernel's part, and returns all that this replica has; `None` if it has no state.
     /// The driver must take no further turn.
     ///

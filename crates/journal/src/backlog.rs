@@ -10,7 +10,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Backlog, Digest, Entry, OpNumber, RestoreError, StoredCheckpoint, Write};
+use electrode_vr::{Backlog, Digest, Entry, OpNumber, RestoreError, StoredCheckpoint, View, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::ahead::read_ahead;
@@ -18,6 +18,7 @@ use crate::disk_log::{DiskLog, failed, log_name};
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::record::{Kind, Record, decode_at};
+use crate::tail_copy::CopyName;
 
 /// Bytes that are read at a time, unless a record is longer.
 const WINDOW: usize = 2 << 20;
@@ -34,6 +35,12 @@ pub(crate) fn read_write(record: &Record<'_>) -> Option<(Write, Option<Committed
         return Some((Write::Dirty(view), None));
     }
     Some((write, postcard::from_bytes(rest).ok()))
+}
+
+/// The name in the record of a dirty flag. The flags of backups and of 0.5.0 have none.
+pub(crate) fn read_copy_name(record: &Record<'_>) -> Option<CopyName> {
+    let (_, _, _, name): (Write, Committed, Option<View>, _) = record.read(Kind::Write)?;
+    name
 }
 
 impl<F: Files> DiskLog<F> {
@@ -57,12 +64,14 @@ impl<F: Files> DiskLog<F> {
         }
     }
 
-    /// The record of the dirty flag: a commit record of no op, followed by the flag's view.
+    /// The record of the dirty flag: a commit record of no op, followed by the flag's view and its copy's name.
+    /// 0.5.0 ignores the bytes after the view.
     pub(crate) fn flag_record(&self) -> impl Serialize + use<F> {
         (
             self.empty_append(),
             Committed(OpNumber(0), Digest(0)),
             self.dirty_flag,
+            self.copy_name.clone(),
         )
     }
 }

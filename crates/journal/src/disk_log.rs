@@ -17,6 +17,7 @@ use crate::format::{FORMAT, FORMAT_WITH_XXH3};
 use crate::mark::{Proof, Slots};
 use crate::pace::{FileStart, Longest};
 use crate::record::{Kind, encode_in};
+use crate::tail_copy::CopyName;
 use crate::witness::{Check, Witness, Witnesses};
 
 /// Bytes after which a new file is begun.
@@ -99,6 +100,8 @@ pub struct DiskLog<F> {
     pub(crate) proof: Proof,
     /// The view for which the dirty flag was last set, unless it was cleared.
     pub(crate) dirty_flag: Option<View>,
+    /// The copy that the last flag has named.
+    pub(crate) copy_name: Option<CopyName>,
     /// What the next marker says to be committed.
     pub(crate) known_committed: Option<LogEnd>,
     pub(crate) witnesses: Witnesses,
@@ -149,6 +152,7 @@ impl<F: Files> DiskLog<F> {
             slots: Arc::default(),
             proof: Proof::Verified,
             dirty_flag: None,
+            copy_name: None,
             known_committed: None,
             witnesses: Witnesses::default(),
             buffer: Vec::new(),

@@ -52,5 +52,5 @@ pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
 pub use promise_writer::{PromiseStep, PromiseWriter};
 pub use read_only::ReadOnly;
 pub use replay::Found;
-pub use tail_copy::TailCopy;
+pub use tail_copy::{CopyFault, CopyId, CopyName, TailCopy};
 pub use witness::Check;

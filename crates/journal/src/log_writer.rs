@@ -12,6 +12,7 @@ use crate::disk_log::{DiskLog, checkpoint_name, failed};
 use crate::error::DiskError;
 use crate::files::Files;
 use crate::mark::Proof;
+use crate::tail_copy::CopyName;
 use crate::witness::{Check, Witnesses};
 
 /// Runs one [`CheckpointWriter`](crate::CheckpointWriter) at a time beside the log, since a
@@ -140,6 +141,11 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     /// The log that was written so far is committed up to here. The marker records that.
     pub fn set_committed(&mut self, end: LogEnd) {
         self.log.known_committed = Some(end);
+    }
+
+    /// As [`DiskLog::name_copy`].
+    pub fn name_copy(&mut self, name: Option<CopyName>) {
+        self.log.name_copy(name);
     }
 
     fn is_due(&self, checkpoint: &StoredCheckpoint) -> bool {

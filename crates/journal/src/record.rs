@@ -190,6 +190,29 @@ pub(crate) fn decode_any(rest: &[u8], number: u64, offset: u64) -> Option<(u16, 
     Some((version, record))
 }
 
+/// Whether these last bytes of a file are what an interrupted write leaves of a record with a `T`, in a file that is
+/// never synced. A damaged length also points beyond the file's end, but then the whole `T` is there.
+pub(crate) fn is_unfinished<T: DeserializeOwned>(rest: &[u8]) -> bool {
+    let magic = MAGIC.to_le_bytes();
+    if !rest.starts_with(&magic) {
+        return magic.starts_with(rest);
+    }
+    let Some((front, payload)) = rest.split_at_checked(FRONT_BYTES) else {
+        return true;
+    };
+    let word = |at: usize| u64::from_le_bytes(front[at..at + 8].try_into().expect("8 bytes"));
+    let length = word(8);
+    let is_payload_cut = match postcard::take_from_bytes::<T>(payload) {
+        Ok((_, padding)) => {
+            (payload.len() - padding.len()) as u64 == length && padded(length) > rest.len() as u64
+        }
+        Err(error) => {
+            error == postcard::Error::DeserializeUnexpectedEnd && length > payload.len() as u64
+        }
+    };
+    is_payload_cut && word(16) == 0
+}
+
 /// Changes the version of a file's first record, as if that version had written it; false if there
 /// is no record.
 pub(crate) fn restamp(bytes: &mut [u8], number: u64, version: u16) -> bool {

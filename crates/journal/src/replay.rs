@@ -12,7 +12,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{GroupId, OpNumber, Stored, Write};
 
 use crate::ahead::read_ahead;
-use crate::backlog::{Committed, OnDisk, Place, read_write};
+use crate::backlog::{Committed, OnDisk, Place, read_copy_name, read_write};
 use crate::checkpoint::{TEMPORARY, open_checkpoint};
 use crate::disk_log::{
     Current, DiskLog, Header, Identity, checkpoint_name, failed, log_name, parse_name,
@@ -215,6 +215,7 @@ impl<F: Files> DiskLog<F> {
                     .ok_or_else(|| damaged(at, "a record of an unknown kind".into()))?;
                 if let Write::Dirty(view) = write {
                     self.dirty_flag = view;
+                    self.copy_name = read_copy_name(&record);
                 }
                 if let Write::Enter { group, after, .. } = &write {
                     replayed.cuts.push(((number, at as u64), *after));

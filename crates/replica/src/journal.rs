@@ -8,6 +8,7 @@
 mod directory;
 mod marking;
 mod room;
+mod shared_memory;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ use std::time::Duration;
 use electrode_driver::DISK_HANGS;
 pub use electrode_journal::DiskError;
 pub(crate) use electrode_journal::Identity;
-use electrode_journal::{DiskLog, Files, LogWriter, Opened, Opening};
+use electrode_journal::{CopyName, DiskLog, Files, LogWriter, Opened, Opening};
 use electrode_vr::{Limits, LogBounds, LogEnd, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -36,7 +37,6 @@ use crate::calls::counted;
 pub(crate) use directory::{Directory, READS};
 use marking::Marking;
 use room::Room;
-pub(crate) use tail::runtime_directory;
 use vanished::{Rewrite, Vanished};
 use writer::{CheckpointThread, Writer};
 
@@ -55,6 +55,8 @@ enum Command {
     /// With how much of the log is committed.
     Write(Write, Option<LogEnd>),
     Bounds(LogBounds),
+    /// The copy that the next dirty flag names.
+    NameCopy(Option<CopyName>),
     /// Answer when everything before this is durable.
     Barrier(SyncSender<()>),
     /// Check all files with the next sync, and answer then.
@@ -196,10 +198,8 @@ impl Journal {
         })?;
         let tail = tail::Tail::of(opening.identity.index, state_dir);
         let mut tail = tail.map_err(failed("reading", state_dir))?;
-        if let Opened::Resumed(found) = &mut opened
-            && let Some(copy) = tail.find(found.group)
-        {
-            log.complete_from(copy, &mut found.stored)?;
+        if let Opened::Resumed(found) = &mut opened {
+            tail.complete(&mut log, found)?;
         }
         let mut journal = Journal::start_in(log.within(limits), MARKER_DELAY, Some(room))
             .map_err(thread_failed())?;
@@ -269,6 +269,11 @@ impl Journal {
         if matches!(write, Write::Marker(electrode_vr::MarkerWrite::Probe)) {
             self.release_tail();
         }
+        if matches!(write, Write::Dirty(Some(_))) {
+            let command = Command::NameCopy(self.tail.take_name());
+            // If the thread has ended, the write reports why.
+            let _ = counted(|| self.commands.send(command));
+        }
         match write {
             Write::Dirty(view) => self.is_dirty = view.is_some(),
             Write::Enter { .. } => self.is_dirty = false,
@@ -284,6 +289,11 @@ impl Journal {
     /// Changes the copy of the log's tail. Returns whether that has worked.
     pub(crate) fn copy_tail(&mut self, write: electrode_vr::TailWrite) -> bool {
         counted(|| self.tail.write(write))
+    }
+
+    /// Whether a copy of the tail may outlive this process. It warns if that is in doubt. Call it once, at the start.
+    pub(crate) fn check_shared_memory(&self) -> bool {
+        self.tail.check_place()
     }
 
     /// Frees the copy once the disk has cleared the flag.

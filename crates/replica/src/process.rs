@@ -213,6 +213,13 @@ impl<'m> Process<'m> {
         if options.declines_lease {
             driver.decline_lease();
         }
+        if driver.core().config().is_adaptive()
+            && journal
+                .as_ref()
+                .is_some_and(|journal| !journal.check_shared_memory())
+        {
+            driver.decline_receipts();
+        }
         short_packet.inspect(|bytes| driver.set_interface(*bytes));
         let linux = Linux {
             yielding: Default::default(),

@@ -227,8 +227,9 @@ pub enum Write {
 /// A change of the primary's copy of its unsynced ops, which outlives its process (rule 52).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailWrite {
-    /// An empty copy for this view replaces the one so far.
-    Begin(GroupId, View),
+    /// An empty copy for this view, which will have the ops after this one, replaces the copy so far. The next
+    /// [`Write::Dirty`] relies on it.
+    Begin(GroupId, View, OpNumber),
     /// The copy grows by this [`Write::Append`]. It may drop the ops up to this one, which are durable.
     Append(Write, OpNumber),
 }

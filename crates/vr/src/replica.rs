@@ -211,6 +211,8 @@ pub struct Replica<S: StateMachine> {
     read_counts: ReadCounts,
     /// Whether its process is about to end.
     is_stopping: bool,
+    /// Whether it asks for no receipts, in any view that it leads.
+    declines_receipts: bool,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
     /// Prepares that wait for the ones before them, by first op; at most all that can be in flight.
@@ -310,6 +312,7 @@ impl<S: StateMachine> Replica<S> {
             reads: BackupReads::default(),
             read_counts: ReadCounts::default(),
             is_stopping: false,
+            declines_receipts: false,
             sent_away: SentAway::default(),
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),

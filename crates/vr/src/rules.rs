@@ -468,6 +468,10 @@ rules! {
     CompleteVotesNeeded,
     /// A primary copies its unsynced ops to memory that outlives its process.
     TailCopied,
+    /// A copy completes a log only if the log's flag names it, and it reaches the log's end.
+    OutdatedCopyRefused,
+    /// A damaged record in a copy doesn't count as the copy's end.
+    DamagedCopyRefused,
     /// Receipts commit nothing from an op on that needs the disks.
     BarrierWaitsForDisks,
     /// A view that may lack acknowledged ops records that.

@@ -6,6 +6,7 @@
 //! with wrong bytes.
 
 mod damage;
+mod tail;
 mod volume;
 
 use electrode_journal::PROMISE;
@@ -14,6 +15,7 @@ use electrode_vr::{Digest, OpNumber, Promise, Stored, View, Write};
 
 use crate::random::Random;
 pub(crate) use damage::{Damage, Notice};
+pub(crate) use tail::TailFault;
 pub(crate) use volume::Volume;
 
 /// The file that says how much is durable, as `electrode-journal` names it.
@@ -63,6 +65,8 @@ pub(crate) struct Disk {
     pub(crate) volume: Volume,
     /// The machine's shared memory, with a primary's copy of its unsynced ops.
     pub(crate) tail: Forgetful,
+    /// The copy that the present one has replaced.
+    pub(crate) earlier_tail: Forgetful,
     pub(crate) book: Book,
     /// Operations have failed since the process started, or will. So it may stop because of its disk,
     /// even when the disk works again.

@@ -49,7 +49,7 @@ pub use run::{Failure, Report, Traced, caught, run, run_traced};
 pub use run::{
     Narrow, Stepped, run_cut_off_holder, run_cut_off_pair, run_failed_holder, run_founders,
     run_hung_disks, run_narrow_links, run_old_copy, run_power_cuts, run_recovery_under_load,
-    run_slow_disks, run_slow_install, run_stalled_streams, run_stopped_primary,
+    run_slow_disks, run_slow_install, run_spoiled_copy, run_stalled_streams, run_stopped_primary,
     run_vanishing_files,
 };
 #[doc(hidden)]

@@ -89,7 +89,6 @@ pub(crate) struct Equipment {
     host: Option<FastPath<CardMemory>>,
     /// The log on disk, in disk mode.
     pub(crate) journal: Option<Journal>,
-    tail: Option<electrode_journal::TailCopy<electrode_journal::forgetful::Forgetful>>,
     /// The thread that writes promises.
     pub(crate) keeper: Keeper,
     /// Whether the driver waits for a promise, and not for the log.
@@ -262,7 +261,6 @@ impl Process {
             loading,
             equipment: Equipment {
                 index,
-                tail: None,
                 layout: plan.layout,
                 card,
                 host,

@@ -46,7 +46,7 @@ pub use loaded::{
 };
 pub use narrow::{Narrow, run_narrow_links};
 pub use old_copies::run_old_copy;
-pub use power_cuts::run_power_cuts;
+pub use power_cuts::{run_power_cuts, run_spoiled_copy};
 pub use readiness::run_hung_disks;
 pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;

@@ -1,5 +1,6 @@
 //! `--durability adaptive` on real processes and file systems (docs/internals/adaptive.md).
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 use std::{fs, thread};
@@ -14,7 +15,7 @@ use redis::Commands as _;
 use super::harness::{Group, StopOnDrop};
 use super::source::{connect, expect};
 use crate::setup::{self, Part};
-use crate::{launch, timeout_factor};
+use crate::{launch, release, timeout_factor};
 
 fn is_skipped() -> bool {
     setup::leave_out(&[Part::Ballast], "the disks are small");
@@ -94,9 +95,23 @@ fn cut_power(group: &mut Group, disks: &[Disk], replicas: &[usize]) {
             .unwrap()
             .map(|it| it.unwrap().path());
         for copy in copies.filter(|it| it.to_string_lossy().ends_with(&format!("-{index}"))) {
-            fs::remove_dir_all(copy).unwrap();
+            fs::remove_dir_all(&copy).unwrap();
+            // The boot ID stays the same here, so a start would blame the place for a missing directory.
+            fs::DirBuilder::new().mode(0o700).create(copy).unwrap();
         }
     }
+}
+
+fn lead_with(group: &Group, index: usize) {
+    let key = setup::key_file(group).map(|file| format!("--group-key-file={}", file.display()));
+    let to = format!("--to={index}");
+    let transfer: Vec<&str> = ["transfer-primary", &to]
+        .into_iter()
+        .chain(key.as_deref())
+        .collect();
+    group.poll("the transfer", || {
+        (group.primary() == index || group.run(&transfer).status.success()).then_some(())
+    });
 }
 
 /// Starts all replicas. Returns the count, and the time of a reported loss.
@@ -304,4 +319,57 @@ fn tools_name_an_incomplete_log_and_an_emptied_copy_does_not_complete_it() {
         }
         panic!("no loss was reported");
     });
+}
+
+#[test]
+fn a_replica_whose_copy_ended_with_its_process_leads_by_disks_until_a_restart_keeps_its_files() {
+    const WARNING: &str = "without a reboot";
+    if is_skipped() {
+        return;
+    }
+    with_group(3, "none", |group, _| {
+        // A stalled machine may have cleared its flag just before the kill.
+        let warned = (0..10).find_map(|_| {
+            under_load(group, |group| kill_at_once(group, &group.live()));
+            for copy in fs::read_dir(group.shared_memory().unwrap()).unwrap() {
+                fs::remove_dir_all(copy.unwrap().path()).unwrap();
+            }
+            restart(group);
+            (0..3).find(|index| group.logged(*index, WARNING) > 0)
+        });
+        let warned = warned.expect("no replica has missed its copy");
+
+        lead_with(group, warned);
+        let mut connection = connect(group, warned);
+        for _ in 0..200 {
+            let () = connection.set("key", "value").unwrap();
+            assert_eq!(group.expect_status(warned).commits_by, "disks");
+        }
+
+        restart_in(group, warned, "adaptive");
+        lead_with(group, warned);
+        under_load(group, |group| assert_eq!(group.primary(), warned));
+    });
+}
+
+#[test]
+fn this_release_and_the_previous_one_complete_a_log_from_each_others_copy() {
+    let Some(previous) = release("previous") else {
+        return;
+    };
+    if is_skipped() {
+        return;
+    }
+    let mut old = launch(timeout_factor()).with(&["--durability=adaptive"]);
+    old.binary = previous.clone();
+    let mut group = Group::serve(setup::idle(3, &old));
+    // Replica 2 stays behind, so the group keeps its feature level.
+    for binary in [crate::ELECTRODE.into(), previous] {
+        lead_with(&group, 0);
+        let acknowledged = under_load(&mut group, |group| kill_at_once(group, &group.live()));
+        for index in 0..2 {
+            group.launch_mut(index).binary = binary.clone();
+        }
+        expect_no_loss(&mut group, acknowledged);
+    }
 }

@@ -28,10 +28,14 @@ const SCALED: &[&str] = &[
 ];
 
 /// The tests that run the previous release, which has to be built first.
-pub(super) const UPGRADE: &str = "cli/system::redis::cluster::machines::upgrade::";
+pub(super) const UPGRADES: [&str; 2] = [
+    "cli/system::redis::adaptive::this_release_and_the_previous",
+    "cli/system::redis::cluster::machines::upgrade::",
+];
 
 const ALL: &[&str] = &[
-    UPGRADE,
+    UPGRADES[0],
+    UPGRADES[1],
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
     // The gate runs the first 100 of these seeds.

@@ -1,29 +1,26 @@
-//! The place in shared memory where a primary copies its unsynced ops (docs/internals/adaptive.md, rule 52).
+//! Where a primary copies its unsynced ops, and how a start finds that copy (docs/internals/adaptive.md, rule 52).
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use electrode_journal::TailCopy;
+use electrode_journal::{CopyId, CopyName, DiskError, DiskLog, Found, TailCopy};
 use electrode_vr::{GroupId, ReplicaId, TailWrite};
-use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use super::Directory;
+use super::shared_memory::{self, boot_id, runtime_directory};
+use super::{Directory, directory};
+use crate::clock::Entropy;
 
 /// While ops are copied, the files are checked at this interval.
 const CHECKS: Duration = Duration::from_millis(100);
 
-/// systemd's directory for the service, or else the machine's shared memory. Only a tmpfs will do: after a power cut, a
-/// disk would have a part of the copy.
-pub(crate) fn runtime_directory() -> Option<PathBuf> {
-    let of_service = std::env::var_os("RUNTIME_DIRECTORY").unwrap_or_default();
-    let mut places = std::env::split_paths(&of_service).chain(["/dev/shm".into()]);
-    places.find(|place| {
-        statfs(place).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
-            && rustix::fs::access(place, rustix::fs::Access::WRITE_OK).is_ok()
-    })
+fn path_of(bytes: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(bytes))
 }
 
 /// Anyone can create files in `/dev/shm`.
@@ -37,11 +34,21 @@ fn is_own(path: &Path) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     index: ReplicaId,
+    state_dir: PathBuf,
+    /// The same for another process: absolute, unless the directories above it can't be reached.
+    owner: PathBuf,
     /// The device and the inode of the state directory. A clone of the group on this machine has other ones.
-    state_dir: (u64, u64),
-    /// Its directory, if that exists.
-    path: Option<PathBuf>,
+    inode: (u64, u64),
+    /// This process's part of each copy's ID.
+    process: u64,
+    boot: String,
+    /// The directories of this replica's copies, those of an earlier process too.
+    paths: BTreeSet<PathBuf>,
     copy: Option<TailCopy<Directory>>,
+    /// The name of a new copy, until a flag records it.
+    name: Option<CopyName>,
+    /// The place from which a copy has vanished with the last process, while the machine kept running.
+    lost_in: Option<PathBuf>,
     checked: Option<Instant>,
     has_warned: bool,
 }
@@ -51,28 +58,92 @@ impl Tail {
         let found = fs::metadata(state_dir)?;
         Ok(Tail {
             index,
-            state_dir: (found.dev(), found.ino()),
+            state_dir: state_dir.to_owned(),
+            owner: fs::canonicalize(state_dir).unwrap_or_else(|_| state_dir.to_owned()),
+            inode: (found.dev(), found.ino()),
+            process: Entropy::from_kernel()?.next().0,
+            boot: boot_id(),
             ..Tail::default()
         })
     }
 
     fn place(&self, GroupId(group): GroupId) -> Option<PathBuf> {
-        let ((device, inode), index) = (self.state_dir, self.index);
+        let ((device, inode), index) = (self.inode, self.index);
         let name = format!("electrode-{group:016x}-{device:x}.{inode:x}-{index}");
         Some(runtime_directory()?.join(name))
     }
 
-    /// The copy that an earlier process has left.
-    pub(super) fn find(&mut self, group: GroupId) -> Option<Directory> {
-        self.path = self.place(group).filter(|path| is_own(path));
-        self.path.as_deref().map(Directory::new)
+    /// Completes the log from the copy that an earlier process has left, if it needs that.
+    pub(super) fn complete(
+        &mut self,
+        log: &mut DiskLog<Directory>,
+        found: &mut Found,
+    ) -> Result<(), DiskError> {
+        let own = self.place(found.group).filter(|path| is_own(path));
+        self.paths.extend(own.clone());
+        let copies = match log.copy_name() {
+            Some(name) => self.find(name, found.stored.is_incomplete()),
+            None => own.into_iter().collect(),
+        };
+        for path in copies {
+            if let Some(fault) = log.complete_from(Directory::new(&path), &mut found.stored)? {
+                tracing::warn!(
+                    "the copy of unsynced writes in {} can't complete the log: {fault}",
+                    path.display()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The directories that may have the copy of this name.
+    fn find(&mut self, name: &CopyName, is_needed: bool) -> BTreeSet<PathBuf> {
+        let path = path_of(&name.path);
+        // The same tmpfs may be mounted elsewhere now.
+        let moved = runtime_directory()
+            .zip(path.file_name())
+            .map(|(place, name)| place.join(name));
+        let mut copies: BTreeSet<_> = moved.into_iter().chain([path.to_owned()]).collect();
+        copies.retain(|path| is_own(path));
+
+        let owner = path_of(&name.owner);
+        // A clone leaves the copy to the original.
+        if owner == self.owner || matches!(directory(owner).try_exists(), Ok(false)) {
+            self.paths.extend(copies.clone());
+        }
+        if is_needed && copies.is_empty() {
+            tracing::warn!(
+                "the copy of unsynced writes in {} is gone, so the log may lack them",
+                path.display()
+            );
+            if owner == self.owner && name.boot == self.boot && !self.boot.is_empty() {
+                self.lost_in = path.parent().map(Path::to_owned);
+            }
+        }
+        copies
+    }
+
+    /// As [`super::Journal::check_shared_memory`].
+    pub(super) fn check_place(&self) -> bool {
+        shared_memory::check(
+            &directory(&self.state_dir),
+            self.lost_in.as_deref(),
+            self.process,
+        )
+    }
+
+    /// The name of the copy that was just begun.
+    pub(super) fn take_name(&mut self) -> Option<CopyName> {
+        self.name.take()
     }
 
     /// The log on disk needs the copy no more.
     pub(super) fn remove(&mut self) {
         self.copy = None;
-        // A copy that stays is never used for another view.
-        let _ = self.path.take().map(fs::remove_dir_all);
+        for path in std::mem::take(&mut self.paths) {
+            // A copy that stays is never used for a later flag.
+            let _ = fs::remove_dir_all(path);
+        }
     }
 
     /// Returns whether the write has worked.
@@ -101,17 +172,29 @@ impl Tail {
                         return Err(io::Error::other("the copy was removed or emptied"));
                     }
                 }
-                copy.append(&append, durable)
+                let appended = copy.append(&append, durable);
+                if let Some(copy) = self.copy.take_if(|_| appended.is_err()) {
+                    copy.close();
+                }
+                appended
             }
-            TailWrite::Begin(group, view) => {
+            TailWrite::Begin(group, view, after) => {
                 let path = self.place(group).ok_or(ErrorKind::NotFound)?;
                 if !is_own(&path) {
                     DirBuilder::new().mode(0o700).create(&path)?;
                 }
-                self.copy = Some(TailCopy::begin(
-                    Directory::new(self.path.insert(path)),
-                    view,
-                )?);
+                self.paths.insert(path.clone());
+                let id = CopyId {
+                    process: self.process,
+                    after,
+                };
+                self.copy = Some(TailCopy::begin(Directory::new(&path), view, id)?);
+                self.name = Some(CopyName {
+                    id,
+                    path: path.as_os_str().as_bytes().into(),
+                    owner: self.owner.as_os_str().as_bytes().into(),
+                    boot: self.boot.clone(),
+                });
                 Ok(())
             }
         }

@@ -1,6 +1,7 @@
 //! The writer thread, on a real directory, on a disk that is full, and on one whose syncs wait for
 //! the test.
 
+mod copies;
 mod held;
 
 use std::path::Path;

@@ -69,7 +69,7 @@ impl<F: Files> Writer<F> {
         while let Some(command) = next {
             answered += u64::from(!matches!(
                 command,
-                Command::Wake | Command::Bounds(_) | Command::Check(_)
+                Command::Wake | Command::Bounds(_) | Command::NameCopy(_) | Command::Check(_)
             ));
             match command {
                 Command::Write(write, committed) => {
@@ -80,6 +80,7 @@ impl<F: Files> Writer<F> {
                     }
                 }
                 Command::Bounds(bounds) => self.log.set_bounds(bounds),
+                Command::NameCopy(name) => self.log.name_copy(name),
                 Command::Wake => {}
                 Command::Check(done) => (self.checks, checked) = (Checks::new(), Some(done)),
                 Command::Rewrite(rewrite) => self.rewrite(&rewrite)?,

@@ -155,11 +155,6 @@ pub(super) fn open_journal(
         journal::refuse_leftover(state_dir, identity)?;
         return Ok((None, None));
     }
-    if options.timing.sync_delay > 0 && journal::runtime_directory().is_none() {
-        tracing::warn!(
-            "neither /dev/shm nor $RUNTIME_DIRECTORY is a writable tmpfs, so writes wait for the disks while this replica leads"
-        );
-    }
     let resumes = saved.is_some() && matches!(start, Start::Recover(_));
     let begins_at = saved.filter(|_| !resumes).map_or(OpNumber(0), |saved| {
         OpNumber(saved.op().0 + batches.entries())

@@ -79,6 +79,11 @@ impl<S: StateMachine> Replica<S> {
         self.primary.policy.copy_failed = true;
     }
 
+    /// As primary this replica commits only by disks, since its copy of the tail wouldn't outlive its process.
+    pub fn decline_receipts(&mut self) {
+        self.declines_receipts = true;
+    }
+
     /// The last committed op that no power cut can take back, as far as this replica knows. After a loss a view starts with
     /// the best log of all voters, so one voter's disk is enough.
     pub(super) fn stable_commit(&self) -> OpNumber {
@@ -259,6 +264,7 @@ impl<S: StateMachine> Replica<S> {
     fn announce_policy(&mut self) {
         let has_spare = self.primary.policy.is_active(self.now)
             && !self.primary.turns_away()
+            && !self.declines_receipts
             && self.has_spare();
         let policy = &mut self.primary.policy;
         if core::mem::take(&mut policy.copy_failed) || self.disk.hangs {
@@ -321,7 +327,8 @@ impl<S: StateMachine> Replica<S> {
                 if self.status == Status::Normal && self.may_replace_copy() =>
             {
                 if self.is_primary() {
-                    self.out.copy_tail(TailWrite::Begin(self.group, self.view));
+                    self.out
+                        .copy_tail(TailWrite::Begin(self.group, self.view, self.disk.written));
                 }
                 self.adaptive.flag = DirtyFlag::Set(self.disk.written);
                 self.out.write(Write::Dirty(Some(self.view)));

@@ -6,13 +6,15 @@ use std::collections::VecDeque;
 use electrode_driver::DISK_HANGS;
 use electrode_journal::forgetful::Forgetful;
 use electrode_journal::{
-    Check, CheckpointWriter, Checkpointer, DiskError, DiskLog, Files as _, LogWriter, TEMPORARY,
-    Written,
+    Check, CheckpointWriter, Checkpointer, CopyId, CopyName, DiskError, DiskLog, Files as _,
+    LogWriter, TEMPORARY, TailCopy, Written,
 };
-use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, View, Write};
+use electrode_vr::{
+    LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, TailWrite, View, Write,
+};
 
 use super::room::Room;
-use crate::disk::{Book, Volume};
+use crate::disk::{Book, Disk, Volume};
 use crate::plan::US;
 use crate::random::Random;
 
@@ -187,6 +189,13 @@ pub(crate) struct Journal {
     is_check_due: bool,
     /// The log that replaces them, and the number of queued writes that it includes.
     rewrite: Option<((Option<StoredCheckpoint>, Write), usize)>,
+    copy: Option<TailCopy<Forgetful>>,
+    /// This process's part of each copy's ID: the time of its first copy.
+    process: Option<u64>,
+    /// The ID of a new copy, until its flag is queued.
+    new_copy: Option<CopyId>,
+    /// The copy of each flag in the queue.
+    named: VecDeque<Option<CopyId>>,
 }
 
 impl Journal {
@@ -225,7 +234,38 @@ impl Journal {
             is_tampered: false,
             is_check_due: false,
             rewrite: None,
+            copy: None,
+            process: None,
+            new_copy: None,
+            named: VecDeque::new(),
         }
+    }
+
+    /// Changes the copy in the machine's shared memory. Returns whether that has worked.
+    pub(super) fn copy_tail(
+        &mut self,
+        write: TailWrite,
+        disk: &mut Disk,
+        at: u64,
+        is_full: bool,
+    ) -> bool {
+        match write {
+            TailWrite::Begin(_, view, after) => {
+                disk.earlier_tail = disk.tail.copy();
+                let process = *self.process.get_or_insert(at);
+                let id = CopyId { process, after };
+                self.copy = TailCopy::begin(disk.tail.clone(), view, id).ok();
+                self.new_copy = Some(id);
+            }
+            TailWrite::Append(append, durable) => {
+                let fails =
+                    |copy: &mut TailCopy<_>| is_full || copy.append(&append, durable).is_err();
+                if let Some(copy) = self.copy.take_if(fails) {
+                    copy.close();
+                }
+            }
+        }
+        self.copy.is_some()
     }
 
     pub(super) fn set_bounds(&mut self, bounds: LogBounds) {
@@ -291,6 +331,9 @@ impl Journal {
             return Err(error);
         }
         self.awaited = matches!(write, Write::Enter { .. });
+        if let Write::Dirty(Some(_)) = write {
+            self.named.push_back(self.new_copy.take());
+        }
         self.queue.push_back((write, committed));
         self.writes += 1;
         self.unanswered.get_or_insert(at);
@@ -429,6 +472,15 @@ impl Journal {
     fn take(&mut self, write: &Write, book: &mut Book) -> Result<(), DiskError> {
         if *write == Write::Marker(MarkerWrite::Erase) {
             book.unmarked();
+        }
+        if let Write::Dirty(Some(_)) = write {
+            let id = self.named.pop_front().expect("the flag was queued");
+            self.writer.name_copy(id.map(|id| CopyName {
+                id,
+                path: Vec::new(),
+                owner: Vec::new(),
+                boot: String::new(),
+            }));
         }
         match self.writer.write(write)? {
             Written::Record => book.wrote(write),

@@ -278,20 +278,12 @@ impl Storage for Simulated<'_, '_> {
     }
 
     fn copy_tail(&mut self, write: TailWrite) -> bool {
-        let (files, copy) = (&self.around.disk.tail, &mut self.equipment.tail);
-        match write {
-            TailWrite::Begin(_, view) => {
-                *copy = electrode_journal::TailCopy::begin(files.clone(), view).ok()
-            }
-            // Now and then the shared memory is full.
-            TailWrite::Append(..) if self.around.may_die && self.around.random.rarely(500) => {
-                *copy = None
-            }
-            TailWrite::Append(append, durable) => {
-                drop(copy.take_if(|copy| copy.append(&append, durable).is_err()))
-            }
-        }
-        copy.is_some()
+        let around = &mut *self.around;
+        // Now and then the shared memory is full.
+        let is_full =
+            matches!(write, TailWrite::Append(..)) && around.may_die && around.random.rarely(500);
+        let journal = self.equipment.journal.as_mut();
+        journal.is_some_and(|journal| journal.copy_tail(write, around.disk, around.at, is_full))
     }
 
     fn settled(&mut self) -> Result<bool, End> {

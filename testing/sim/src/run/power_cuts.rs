@@ -10,7 +10,8 @@ use super::{Failure, Report, broken, demand_progress, guarded_by, report, run_fo
 use crate::Programs;
 use crate::checks::adaptive::{CUT, REPORTED};
 use crate::checks::{Rule, Violation};
-use crate::plan::{MS, US};
+use crate::disk::TailFault;
+use crate::plan::{MS, Plan, US};
 use crate::random::Random;
 use crate::world::World;
 
@@ -41,16 +42,44 @@ pub(super) fn after_any_loss(world: &mut World) -> Option<Result<Report, Violati
     Some(Err(broken(REPORTED, world.describe())))
 }
 
+fn plan_with_receipts(seed: u64, random: &mut Random) -> Plan {
+    let mut plan = plan(seed, random).adaptive();
+    (plan.timing.sync_delay, plan.loses_tails, plan.think) = (Timing::SYNC_DELAY, true, 6 * MS);
+    (plan.delay, plan.disk_delay, plan.level) = (50 * US, 500 * US, crate::machine::ELAPSED);
+    plan.limits.checkpoint_ops = random.pick(&[16, 1000]);
+    plan
+}
+
+/// All processes are killed under the second flag of a view, and the primary's copy is hidden, damaged or outdated.
+///
+/// # Errors
+/// Ops are lost without a report, or another rule is broken.
+pub fn run_spoiled_copy(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut random = Random::new(seed);
+    let plan = plan_with_receipts(seed, &mut random);
+    let fault = TailFault::ALL[seed as usize % TailFault::ALL.len()];
+    guarded_by(&plan, programs, false, &mut None, |world| {
+        begin(world, 300 * MS)?;
+        world.give_clients(0);
+        run_for(world, 1200 * MS)?;
+        world.give_clients(1_000_000);
+        run_for(world, 200 * MS + random.below(20 * MS))?;
+        for node in 0..plan.replicas {
+            world.crash(node, Some(MS + random.below(300 * MS)));
+            world.spoil_tail(node, fault, &mut random);
+        }
+        run_for(world, 300 * MS)?;
+        demand_progress(world).map(|()| report(world))
+    })
+}
+
 /// Runs the seed's kind of failure.
 ///
 /// # Errors
 /// An invariant of docs/internals/adaptive.md doesn't hold.
 pub fn run_power_cuts(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut random = Random::new(seed);
-    let mut plan = plan(seed, &mut random).adaptive();
-    (plan.timing.sync_delay, plan.loses_tails, plan.think) = (Timing::SYNC_DELAY, true, 6 * MS);
-    (plan.delay, plan.disk_delay, plan.level) = (50 * US, 500 * US, crate::machine::ELAPSED);
-    plan.limits.checkpoint_ops = random.pick(&[16, 1000]);
+    let plan = plan_with_receipts(seed, &mut random);
     let mut nodes: Vec<usize> = (0..plan.replicas).collect();
     nodes.rotate_left(random.index(plan.replicas));
     guarded_by(&plan, programs, false, &mut None, |world| {

@@ -13,9 +13,10 @@ use electrode_vr::{Epoch, Members, OpNumber, ReplicaId, Start, Stored, View};
 
 use super::{Clock, Happening, Machine, World};
 use crate::checks::Rule;
-use crate::disk::{Damage, Notice};
+use crate::disk::{Damage, Notice, TailFault};
 use crate::plan::MS;
 use crate::process::{Journal, Keeper};
+use crate::random::Random;
 
 const DAMAGE: Rule = Rule {
     name: "a torn write is no damage, and damage is never passed over",
@@ -71,6 +72,13 @@ impl World {
         if !self.machines[node].disk.damaged && self.random.chance(100) {
             self.start_another_release(node);
             self.start_without_promise(node, opening);
+        }
+        if self.plan.loses_tails && self.plan.disk_faults && !self.calm {
+            // These draws have their own sequence, so they change no run in which nothing is spoiled.
+            let mut random = Random::new(self.plan.seed ^ self.now);
+            if random.chance(250) {
+                self.spoil_tail(node, random.pick(&TailFault::ALL), &mut random);
+            }
         }
         let disk = &mut self.machines[node].disk;
         disk.repair();
@@ -128,6 +136,19 @@ impl World {
             marked.expect("the disk was repaired");
         }
         Some((Some(journal), stored.filter(|_| resumed)))
+    }
+
+    /// Spoils the copy that a process has left, if there is one. That may cost as much as a power cut.
+    pub(crate) fn spoil_tail(&mut self, node: usize, fault: TailFault, random: &mut Random) {
+        let disk = &mut self.machines[node].disk;
+        if disk.tail.disk().seen.is_empty() {
+            return;
+        }
+        fault.inflict(disk, random);
+        self.checks.adaptive.may_report = true;
+        self.fault(Some(node), || {
+            format!("the copy of its tail is spoiled: {fault:?}")
+        });
     }
 
     /// An operator starts a replica on a copy of its log, and forgets the promise. If the log has

@@ -165,6 +165,9 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::LossRaisesNumbers
             | Rule::LossEndsSessions,
         ) => electrode_sim::run_power_cuts(seed, programs).err(),
+        Some(Rule::OutdatedCopyRefused | Rule::DamagedCopyRefused) => {
+            electrode_sim::run_spoiled_copy(seed, programs).err()
+        }
         Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
         Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),
         Some(Rule::RefusalTakesNoRoom) => crate::redis::disks::run(seed, programs).err(),

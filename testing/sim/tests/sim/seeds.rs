@@ -445,6 +445,15 @@ fn groups_with_adaptive_durability_keep_their_writes_or_report_the_loss() {
 }
 
 #[test]
+fn a_hidden_damaged_or_outdated_copy_of_the_tail_loses_no_write_without_a_report() {
+    let programs = programs();
+    for seed in 0..seeds() * 6 / 100 {
+        let report = electrode_sim::run_spoiled_copy(seed, &programs).unwrap();
+        assert!(report.has_loss, "seed {seed}");
+    }
+}
+
+#[test]
 fn groups_with_adaptive_durability_lose_writes_only_to_one_power_cut_of_all() {
     let programs = programs();
     let run = |seed| electrode_sim::run_power_cuts(seed, &programs).unwrap();

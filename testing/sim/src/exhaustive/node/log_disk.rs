@@ -37,7 +37,7 @@ impl LogDisk {
 
     pub(super) fn copy_tail(&mut self, write: TailWrite) {
         match (write, &mut self.tail) {
-            (TailWrite::Begin(_, view), _) => self.tail = Some((view, Vec::new())),
+            (TailWrite::Begin(_, view, _), _) => self.tail = Some((view, Vec::new())),
             (TailWrite::Append(append, _), Some((_, appends))) => appends.push(append),
             (TailWrite::Append(..), None) => unreachable!("a copy begins before its first append"),
         }

@@ -1,6 +1,5 @@
 //! Clusters of earlier releases are upgraded under load. `cargo xtask test` builds those releases for these tests.
 
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use electrode::store::{Store, block_on};
@@ -8,13 +7,7 @@ use electrode::store::{Store, block_on};
 use super::*;
 use crate::redis::cluster::harness::{Cluster, ask};
 use crate::redis::harness::StopOnDrop;
-
-/// The command of a release. Without it the test is skipped.
-fn release(name: &str) -> Option<PathBuf> {
-    let binary = Path::new(crate::ELECTRODE).with_file_name(format!("../releases/{name}"));
-    let reason = "the earlier releases aren't built: use `cargo xtask test`";
-    electrode_testkit::require(binary.exists(), reason).then_some(binary)
-}
+use crate::release;
 
 #[test]
 fn a_cluster_with_users_for_each_shard_opts_in_to_shared_ones() {
