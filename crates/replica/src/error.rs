@@ -91,6 +91,13 @@ pub enum RunError {
         "the state couldn't be saved at the stop, so it is lost unless f+1 other replicas have it: {0}"
     )]
     Unsaved(String),
+    /// The replica was told to stop, and its disk hasn't synced writes that were acknowledged without it.
+    #[error(
+        "the log's disk hangs or has failed, so the last acknowledged writes may be on no disk. Don't reboot this \
+         machine: its memory may have their only copy. Repair the disk and start the replica again. A reboot is safe \
+         once `electrode status` shows that the other replicas serve without this one"
+    )]
+    Unsynced,
     /// A group was bootstrapped here before.
     #[error(
         "--bootstrap starts a new group, but {0} shows that this replica belongs to one already; \

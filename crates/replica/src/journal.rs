@@ -106,6 +106,8 @@ pub(crate) struct Journal {
     tail: tail::Tail,
     /// Whether the dirty flag is set, as of the last write that the thread was given.
     is_dirty: bool,
+    /// How many commands were given up to the last append under the flag. Its ops may be acknowledged before they are durable.
+    flagged_until: u64,
 }
 
 /// For how long the writer thread has answered nothing.
@@ -251,6 +253,7 @@ impl Journal {
             offer_at: Time(0),
             tail: tail::Tail::default(),
             is_dirty: false,
+            flagged_until: 0,
         })
     }
 
@@ -277,6 +280,7 @@ impl Journal {
         match write {
             Write::Dirty(view) => self.is_dirty = view.is_some(),
             Write::Enter { .. } => self.is_dirty = false,
+            Write::Append { .. } if self.is_dirty => self.flagged_until = self.waits.given + 1,
             _ => {}
         }
         self.tell(Command::Write(write, committed))?;
@@ -302,6 +306,23 @@ impl Journal {
         if is_idle && !self.is_dirty && !self.has_vanished() {
             self.tail.remove();
         }
+    }
+
+    /// Waits at a stop for the ops that may have been acknowledged before their sync, and returns whether they are
+    /// durable. The wait counts towards that for a disk that hangs.
+    pub(crate) fn sync_acknowledged(&mut self) -> bool {
+        let is_synced = |journal: &Journal| {
+            journal.shared.answered.load(Ordering::Relaxed) >= journal.flagged_until
+        };
+        if !is_synced(self) {
+            match self.barrier().map(|done| done.recv_timeout(self.leaving)) {
+                Ok(Ok(())) => {}
+                Ok(Err(RecvTimeoutError::Timeout)) => self.leaving = Duration::ZERO,
+                Ok(Err(RecvTimeoutError::Disconnected)) => tracing::error!("{}", self.error()),
+                Err(error) => tracing::error!("{error}"),
+            }
+        }
+        is_synced(self)
     }
 
     /// The receiver gets a message when everything that was written before is durable. It is
@@ -398,7 +419,7 @@ impl Drop for Journal {
         if let Err(RecvTimeoutError::Timeout) = self.ended.recv_timeout(self.leaving) {
             tracing::error!(
                 "the log's disk hasn't responded for {} ms: this replica exits with {} writes and fsyncs pending",
-                self.leaving.as_millis(),
+                LEAVING.as_millis(),
                 (self.waits.given - 1).saturating_sub(self.shared.answered.load(Ordering::Relaxed))
             );
         }

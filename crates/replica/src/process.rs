@@ -318,7 +318,9 @@ impl<'m> Process<'m> {
         self.watch_fast_path()?;
         let mut started = Some(started);
         let mut notify = || started.take().map_or((), |started| started());
-        let ended = self.serve(&mut notify);
+        let ended = self
+            .serve(&mut notify)
+            .and_then(|()| self.sync_acknowledged());
         self.finish_outvoted();
         if !matches!(ended, Err(RunError::Attach(_))) {
             notify();

@@ -373,3 +373,38 @@ fn this_release_and_the_previous_one_complete_a_log_from_each_others_copy() {
         expect_no_loss(&mut group, acknowledged);
     }
 }
+
+#[test]
+fn a_stop_with_unsynced_writes_on_a_hung_disk_fails_and_the_next_start_has_them() {
+    if is_skipped() {
+        return;
+    }
+    with_group(3, "none", |group, disks| {
+        // A stalled machine may have cleared its flag just before the disks hang.
+        for _ in 0..10 {
+            let mut exposed = None;
+            let acknowledged = under_load(group, |group| {
+                let primary = group.primary();
+                let frozen: Vec<_> = (0..3)
+                    .map(|next| disks[(primary + next) % 3].freeze().unwrap())
+                    .collect();
+                group.wait("hung disks", |reports| {
+                    reports.iter().all(|report| report.disk_hangs)
+                });
+                if group.expect_status(primary).unsynced_ops > 0 {
+                    (0..3).for_each(|index| group.stop(index).unwrap());
+                    group.wait_logged(primary, "Don't reboot");
+                    // A process can't end while one of its threads waits for a frozen file system.
+                    drop(frozen);
+                    let codes: Vec<_> = (0..3).map(|index| group.wait_exit(index)).collect();
+                    exposed = Some(codes[primary]);
+                }
+            });
+            if let Some(code) = exposed {
+                assert_eq!(code, Some(1));
+                return expect_no_loss(group, acknowledged);
+            }
+        }
+        panic!("no write was unsynced");
+    });
+}

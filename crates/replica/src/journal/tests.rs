@@ -128,6 +128,34 @@ fn a_replica_that_leaves_does_not_wait_for_a_disk_that_hangs() {
 }
 
 #[test]
+fn a_disk_that_hangs_fails_a_stop_only_if_it_lacks_an_append_under_the_flag() {
+    for (is_flagged, is_synced) in [(true, false), (true, true), (false, false)] {
+        let files = Held::default();
+        let (log, _) = DiskLog::open(files.clone(), IDENTITY).unwrap();
+        let mut journal = Journal::start(log, NEVER).unwrap();
+        let mut author = Author::new();
+        journal.write(author.enter(|_| 0)).unwrap();
+        journal
+            .write(Write::Dirty(is_flagged.then_some(View(1))))
+            .unwrap();
+        settle(&mut journal).unwrap();
+        if is_synced {
+            journal.write(author.append(|_| 0)).unwrap();
+            assert!(journal.sync_acknowledged());
+        }
+        files.hold("");
+        if !is_synced {
+            journal.write(author.append(|_| 0)).unwrap();
+        }
+        journal.write(Write::Dirty(None)).unwrap();
+        files.wait_for_a_sync();
+        journal.leaving = Duration::from_millis(50);
+        assert_eq!(journal.sync_acknowledged(), is_synced || !is_flagged);
+        files.release();
+    }
+}
+
+#[test]
 fn a_group_has_a_limit_so_that_nobody_waits_for_ever() {
     let files = Held::default();
     let (log, _) = DiskLog::open(files.clone(), IDENTITY).unwrap();

@@ -13,7 +13,7 @@ use electrode_vr::Durability;
 use super::Process;
 use crate::clock::{self, MS};
 use crate::error::RunError;
-use crate::journal::Directory;
+use crate::journal::{Directory, Journal};
 use crate::saved;
 
 /// How long a promise that is being written may take, in nanoseconds.
@@ -41,6 +41,19 @@ impl Process<'_> {
             self.driver.turn(&mut self.linux, Ready::default())?;
         }
         Ok(())
+    }
+
+    /// A stop succeeds only if a reboot after it loses nothing.
+    pub(super) fn sync_acknowledged(&mut self) -> Result<(), RunError> {
+        if self
+            .linux
+            .journal
+            .as_mut()
+            .is_none_or(Journal::sync_acknowledged)
+        {
+            return Ok(());
+        }
+        Err(RunError::Unsynced)
     }
 
     /// Saves the state. A failure is an error only if `needed`: the others may not have the state.
