@@ -1,5 +1,5 @@
-//! How 0.4.0 shares users, libraries and settings. A cluster uses it only until its last shard is upgraded, and it has
-//! a [catalog](super::catalog). It can go when no upgrade starts from 0.4.0 any more.
+//! How 0.4.0 shares users, libraries and settings. Its logs have these ops. And its shards may differ when they stop or are
+//! backed up, so their states are merged in this way before they get a [catalog](super::catalog).
 //!
 //! Each of them is an *item* with a *stamp*, the time of its last change. The higher stamp wins.
 

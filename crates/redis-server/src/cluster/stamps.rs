@@ -1,5 +1,5 @@
-//! Merges users, functions and settings as 0.4.0 does, until the cluster has a catalog
-//! ([`electrode_redis_machine::settings::stamps`]).
+//! Brings the shards of a cluster without a catalog to the same users, functions and settings, from which the catalog is
+//! then created ([`electrode_redis_machine::settings::stamps`]).
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,10 @@ use super::{Reports, Ticket, To, Turn};
 pub(super) struct Settings {
     /// The transfer under way, and its source's digests before it.
     transfer: Option<(Transfer, Digests)>,
-    /// Each group's digests when its items were last merged.
+    /// Each group's digests when its items were last merged, or refused for good.
     merged: BTreeMap<Shard, Digests>,
-    /// The same if some of them were refused.
-    partly_merged: BTreeMap<Shard, Digests>,
     /// When the next transfer from a group may begin, and why the last one has failed.
     pauses: BTreeMap<Shard, (Time, Option<String>)>,
-    /// The digests that this primary has announced.
-    announced: Option<Digests>,
     amending: Option<Ticket>,
 }
 
@@ -47,12 +43,8 @@ impl Settings {
             .filter_map(|it| Some((it.report.shard, it.digests?)))
             .collect();
         let is_equal = others.iter().any(|(_, digests)| *digests == own);
-        if cluster.is_member() && Ticket::is_free(&mut self.amending, now) {
-            let amendment = match merges {
-                true => (self.announced.replace(own) != Some(own)).then_some(Amendment::Announce),
-                false => is_equal.then_some(Amendment::Share),
-            };
-            self.amending = amendment.map(|it| turn.amend(To::Own, &it));
+        if cluster.is_member() && Ticket::is_free(&mut self.amending, now) && !merges && is_equal {
+            self.amending = Some(turn.amend(To::Own, &Amendment::Share));
         }
         if self.go_on(turn, merges) || turn.store.is_following() || !merges && is_equal {
             return;
@@ -88,7 +80,7 @@ impl Settings {
             Ok(true) => (turn.times.tick(), None),
             Err(error) => {
                 if transfer.is_partly_stored && merges {
-                    self.partly_merged.insert(transfer.source, *digests);
+                    self.merged.insert(transfer.source, *digests);
                 }
                 (turn.times.frozen(), Some(error))
             }
@@ -102,10 +94,7 @@ impl Settings {
     /// Whether this group has all that it can take from another one. Two libraries with the same function can't be merged.
     pub(super) fn has_merged(&self, own: Digests, other: &Fetched) -> bool {
         let shard = other.report.shard;
-        other.digests == Some(own)
-            || [&self.merged, &self.partly_merged]
-                .iter()
-                .any(|merged| other.digests.as_ref() == merged.get(&shard))
+        other.digests == Some(own) || other.digests.as_ref() == self.merged.get(&shard)
     }
 
     /// Why the last transfer from a group has failed.
