@@ -23,15 +23,28 @@ impl World {
 
     /// All keys that have signed so far, the latest first.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
-        let latest = self.keys_changed / self.plan.replicas / 3 + 1;
-        let keys = (0..=latest).rev().map(|round| self.key_of(round));
-        keys.flat_map(|key| {
-            let cipher = self
-                .plan
-                .encrypt_from
-                .and_then(|_| Cipher::new(key, &Salts::new([0; 16])));
-            cipher.map(|it| it.mac_key()).into_iter().chain([key])
+        self.secrets().flat_map(|key| {
+            let mac_key = self.cipher_of(key).map(|cipher| cipher.mac_key());
+            mac_key.into_iter().chain([key])
         })
+    }
+
+    fn secrets(&self) -> impl Iterator<Item = Key> {
+        let latest = self.keys_changed / self.plan.replicas / 3 + 1;
+        (0..=latest).rev().map(|round| self.key_of(round))
+    }
+
+    fn cipher_of(&self, secret: Key) -> Option<Cipher> {
+        self.plan.encrypt_from?;
+        Cipher::new(secret, &Salts::new([0; 16]))
+    }
+
+    /// The cleartext of a message, if it is encrypted with one of the group's keys.
+    pub(super) fn decrypt(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let mut clear = Vec::new();
+        let mut ciphers = self.secrets().filter_map(|key| self.cipher_of(key));
+        let fits = ciphers.any(|cipher| cipher.decrypt(message, &mut clear).is_ok());
+        fits.then_some(clear)
     }
 
     /// The next replica gets other keys: first all accept the new one, then they sign with it, then

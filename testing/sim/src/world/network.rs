@@ -8,9 +8,9 @@ use electrode_fastpath::abi::delegation::OPEN;
 use electrode_fastpath::host::Word;
 use electrode_vr::{OpNumber, View};
 use electrode_wire::header::VERSION;
-use electrode_wire::part::is_part;
+use electrode_wire::part::{decode_part, is_part};
 use electrode_wire::slice::is_slice;
-use electrode_wire::{Header, Key, Kind, Packet, check, decode, encode, peek};
+use electrode_wire::{Header, Key, Kind, Packet, check, decode, encode, peek, read_verified};
 use zerocopy::FromBytes;
 
 use super::in_parts::{message_of, part_summary, slice_summary};
@@ -488,6 +488,22 @@ impl World {
         }
     }
 
+    /// A datagram between replicas in words, whichever key it has.
+    fn label(&self, payload: &[u8]) -> String {
+        if is_slice(payload) {
+            return slice_summary(payload);
+        }
+        if is_part(payload) {
+            let fits = |key: &Key| decode_part(payload, key).is_ok();
+            return part_summary(payload, &self.keys().find(fits).unwrap_or(self.key()));
+        }
+        let decrypted = self.decrypt(payload);
+        match read_verified(decrypted.as_deref().unwrap_or(payload)) {
+            Ok((_, Packet::Message(message))) => summary(&message),
+            other => format!("{other:?}"),
+        }
+    }
+
     fn draw(
         &mut self,
         from: Host,
@@ -500,13 +516,9 @@ impl World {
         let (Host::Replica(from), Host::Replica(to)) = (from, to) else {
             return;
         };
-        let key = self.key();
-        let payload = parse(frame).ok().map(|datagram| datagram.payload);
-        let label = match payload.map(|payload| decode(payload, &key)) {
-            Some(Ok((_, Packet::Message(message)))) => summary(&message),
-            _ if payload.is_some_and(is_slice) => slice_summary(payload.unwrap_or_default()),
-            _ if payload.is_some_and(is_part) => part_summary(payload.unwrap_or_default(), &key),
-            other => format!("{other:?}"),
+        let label = match parse(frame) {
+            Ok(datagram) => self.label(datagram.payload),
+            Err(error) => format!("{error:?}"),
         };
         let sent = self.now;
         let fate = if lost { "lost" } else { "on its way" };
