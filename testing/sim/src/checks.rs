@@ -35,6 +35,7 @@ mod ticks;
 mod unproven;
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use electrode_vr::message::{CheckpointChunk, PrepareOk};
@@ -553,9 +554,15 @@ impl Checks {
     }
 
     /// A Prepare leaves a machine; user space or the kernel made this copy.
-    pub(crate) fn prepare_left(&mut self, node: usize, view: View, op: OpNumber, to: usize) {
+    pub(crate) fn prepare_left(
+        &mut self,
+        node: usize,
+        view: View,
+        ops: RangeInclusive<OpNumber>,
+        to: usize,
+    ) {
         let (replicas, at) = (self.lives.len(), self.at);
-        self.lives[node].resends.note(view, op, to, replicas, at);
+        self.lives[node].resends.note(view, ops, to, replicas, at);
     }
 
     /// The first part of a Prepare leaves a machine.

@@ -4,6 +4,7 @@
 //! since its stream carries it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use electrode_vr::{Members, OpNumber, ReplicaId, Role, Snapshot, Status, View};
 
@@ -43,14 +44,26 @@ pub(super) struct Resends {
 }
 
 impl Resends {
-    /// A Prepare leaves for replica `to`.
-    pub(super) fn note(&mut self, view: View, op: OpNumber, to: usize, replicas: usize, at: u64) {
+    /// A Prepare with these ops leaves for replica `to`.
+    pub(super) fn note(
+        &mut self,
+        view: View,
+        ops: RangeInclusive<OpNumber>,
+        to: usize,
+        replicas: usize,
+        at: u64,
+    ) {
         if view > self.view {
             (self.view, self.left) = (view, BTreeMap::new());
         }
         if view == self.view {
             // A replica that the first copies leave out is due its copy no later than the others.
-            self.left.entry(op).or_insert_with(|| vec![at; replicas])[to] = at;
+            let last = *ops.end();
+            self.left.entry(last).or_insert_with(|| vec![at; replicas]);
+            // A Prepare for a lease holder may end inside an ordinary one, which then repeats its ops.
+            for (_, times) in self.left.range_mut(ops) {
+                times[to] = at;
+            }
         }
     }
 

@@ -199,8 +199,8 @@ impl Checks {
         let named = |text| format!("replica {node}, sending to {to}, {text}");
         self.require(ROUTES, verdict.map_err(named));
         self.streamed.skipped += u64::from(route == Route::Skip);
-        if let Some((view, _, last)) = name_of(message).filter(|_| route != Route::Datagrams) {
-            self.prepare_left(node, view, last, to);
+        if let Some((view, first, last)) = name_of(message).filter(|_| route != Route::Datagrams) {
+            self.prepare_left(node, view, first..=last, to);
         }
     }
 

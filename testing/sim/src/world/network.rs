@@ -61,7 +61,8 @@ impl World {
         let prepare = message_of(payload).filter(|header| header.kind == Kind::Prepare as u8);
         if let (Some(header), Host::Replica(to)) = (prepare, to) {
             let (view, op) = (View(header.view.get()), OpNumber(header.op.get()));
-            self.checks.prepare_left(node, view, op, to);
+            let first = OpNumber(header.first.get());
+            self.checks.prepare_left(node, view, first..=op, to);
             // With another key it is another message.
             let one_key = self.plan.new_keys == 0;
             if let Some(part) = peek(payload).ok().filter(|_| one_key && is_part(payload)) {
