@@ -164,16 +164,17 @@ impl Checks {
                 .commits
                 .insert(now.commit, (self.at, time, version));
         }
-        if replica.ends_with_loss() {
-            let kept = OpNumber(now.op.0 - 1).min(self.committed.last());
+        // The step that appends the record may append a clock entry behind it.
+        if let Some(cut) = replica.logged_loss() {
+            let kept = OpNumber(cut.0 - 1).min(self.committed.last());
             let digests = replica.log_digest_at(kept).zip(self.committed.digest(kept));
             let is_right =
                 self.adaptive.may_report && digests.is_none_or(|(own, agreed)| own == agreed);
             self.require(
                 if is_right { CUT } else { REPORTED },
-                Err(format!("replica {node} records a loss at op {}", now.op)),
+                Err(format!("replica {node} records a loss at op {cut}")),
             );
-            self.adaptive.cut = Some(now.op);
+            self.adaptive.cut = Some(cut);
         }
     }
 

@@ -35,17 +35,14 @@ impl<S: StateMachine> Replica<S> {
             .map_or(OpNumber(0), |losses| losses.latest)
     }
 
-    /// Whether the log ends with the record of a loss, committed or not.
+    /// The op that records the latest loss, committed or not.
     #[must_use]
-    pub fn ends_with_loss(&self) -> bool {
-        let (mut clock, op) = (self.clock, self.log.op());
-        if let Some(entry) = self.log.entry(op) {
-            clock.execute(op, entry);
+    pub fn logged_loss(&self) -> Option<OpNumber> {
+        let mut clock = self.clock;
+        for (op, entry) in (self.commit.0 + 1..).zip(self.log.entries_after(self.commit)) {
+            clock.execute(OpNumber(op), entry);
         }
-        clock
-            .losses
-            .and_then(|losses| losses.unconfirmed)
-            .is_some_and(|loss| loss.op == op)
+        clock.losses.map(|losses| losses.latest)
     }
 
     /// Ends the first log of the new view with the record, so that no replica enters the view without it.

@@ -414,7 +414,7 @@ impl Timeless<'_> {
         let entered = normal && (before.status != Status::Normal || before.view != after.view);
         let seen = &mut self.making.seen;
         self.making.step_began = seen.len();
-        if entered && primary && driver.core().ends_with_loss() {
+        if entered && primary && driver.core().logged_loss() == Some(after.op) {
             seen.push(Seen::Lost {
                 after: OpNumber(after.op.0 - 1),
             });
