@@ -39,13 +39,26 @@ struct Counting;
 static USED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
+/// The bytes that an allocator with four size classes for each power of two would add to `USED`.
+static ROUNDING: AtomicUsize = AtomicUsize::new(0);
+
+fn rounding(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16)) - bytes
+}
+
 /// The tests share those counters.
 static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 fn take(bytes: usize) -> bool {
+    ROUNDING.fetch_add(rounding(bytes), Relaxed);
     let used = USED.fetch_add(bytes, Relaxed) + bytes;
     PEAK.fetch_max(used, Relaxed);
     used <= CAP
+}
+
+fn give_back(bytes: usize) {
+    ROUNDING.fetch_sub(rounding(bytes), Relaxed);
+    USED.fetch_sub(bytes, Relaxed);
 }
 
 // SAFETY: it only counts, and leaves the rest to the system's allocator.
@@ -61,13 +74,13 @@ unsafe impl GlobalAlloc for Counting {
 
     // SAFETY: as above.
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        USED.fetch_sub(layout.size(), Relaxed);
+        give_back(layout.size());
         unsafe { System.dealloc(pointer, layout) }
     }
 
     // SAFETY: as above.
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        USED.fetch_sub(layout.size(), Relaxed);
+        give_back(layout.size());
         match take(size) {
             true => unsafe { System.realloc(pointer, layout, size) },
             false => std::ptr::null_mut(),
@@ -238,4 +251,24 @@ fn no_read_leaves_a_copy_of_a_string_in_chunks() {
     };
     kv.apply(&context, &txn.encode());
     assert!(USED.load(Relaxed) < used + BYTES / 2);
+}
+
+#[test]
+fn a_string_in_chunks_takes_little_more_than_its_bytes_with_their_size_classes() {
+    const BYTES: usize = 4 << 20;
+    let _alone = ALONE.lock();
+    let taken = || USED.load(Relaxed) + ROUNDING.load(Relaxed);
+    let mut kv = Kv::default();
+    let before = taken();
+    // One string is split into chunks, and the other grows by them.
+    execute(&mut kv, &words(&format!("set a {}", "x".repeat(BYTES))));
+    execute(&mut kv, &words(&format!("setbit a {} 1", 8 * BYTES)));
+    for _ in 0..BYTES / 10_000 {
+        execute(&mut kv, &words(&format!("append b {}", "x".repeat(10_000))));
+    }
+    let grown = taken() - before;
+    assert!(
+        (2 * BYTES - 10_000..2 * BYTES * 11 / 10).contains(&grown),
+        "{grown}"
+    );
 }

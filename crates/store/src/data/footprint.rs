@@ -4,7 +4,7 @@
 //! allocator or the build. The numbers are part of the feature levels.
 
 use super::keyspace::Entry;
-use super::value::ValueRef;
+use super::value::{LONG_OVERHEAD, ValueRef};
 
 /// A key's place in the indexes. A quarter of it is for the nodes that are copied while a checkpoint is in use.
 const KEY: u64 = 112;
@@ -32,6 +32,10 @@ const OF_GROUP: u64 = 56;
 /// The memory for so many bytes behind a header, with four size classes for each power of two.
 pub(super) fn allocation(bytes: u64) -> u64 {
     const HEADER: u64 = 24;
+    const _: () = assert!(
+        LONG_OVERHEAD as u64 <= HEADER,
+        "a string takes no larger size class than it counts"
+    );
     let size = bytes + HEADER;
     let step = (size.next_power_of_two() / 8).clamp(16, 64 << 10);
     (size + step - 1) & !(step - 1)

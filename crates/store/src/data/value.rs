@@ -31,7 +31,7 @@ pub(crate) use form::Rows;
 pub(crate) use hash::{Hash, HashRef};
 pub(crate) use list::{End, List, ListRef};
 pub(crate) use set::{Set, SetRef};
-pub(crate) use short::{SharedOp, ShortBytes};
+pub(crate) use short::{LONG_OVERHEAD, SharedOp, ShortBytes};
 pub(crate) use sorted::{Rank, Score, Sorted, SortedRef};
 pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, read};
 

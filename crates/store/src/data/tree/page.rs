@@ -46,8 +46,9 @@ fn set(bytes: &mut [u8], at: usize, number: usize) {
 }
 
 /// The size class of an allocation. Allocators have four for each power of two.
-pub(crate) fn size_class(bytes: usize) -> usize {
-    let step = (bytes.next_power_of_two() / 8).max(16);
+pub(crate) const fn size_class(bytes: usize) -> usize {
+    let eighth = bytes.next_power_of_two() / 8;
+    let step = if eighth < 16 { 16 } else { eighth };
     (bytes + step - 1) & !(step - 1)
 }
 

@@ -12,13 +12,19 @@ use triomphe::Arc;
 use twox_hash::XxHash3_64;
 
 use super::Bytes;
+use super::short::CHUNK_OVERHEAD;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Writer;
-use crate::data::tree::{Raw, Row, Tree};
+use crate::data::tree::{Raw, Row, Tree, size_class};
 use crate::kv::MAX_GROWN_STRING_BYTES;
 
 /// The bytes of each chunk but the last. With its header a chunk is a page. Digests depend on this number.
 pub(crate) const CHUNK: usize = 4080;
+
+const _: () = assert!(
+    size_class(CHUNK_OVERHEAD + CHUNK) == CHUNK_OVERHEAD + CHUNK,
+    "a chunk fills its size class"
+);
 
 /// Clones share the chunks.
 #[derive(Clone, Debug, Default)]
@@ -139,7 +145,7 @@ impl From<&[u8]> for Chunked {
     fn from(bytes: &[u8]) -> Chunked {
         let mut content = Content::default();
         (bytes.chunks(CHUNK).enumerate())
-            .for_each(|(position, chunk)| content.set(position, chunk.into()));
+            .for_each(|(position, chunk)| content.set(position, Bytes::chunk(chunk)));
         Chunked(Arc::new(content))
     }
 }
@@ -162,7 +168,7 @@ impl Chunked {
         if fits {
             let content = Arc::make_mut(&mut self.0);
             content.joined.take();
-            content.set(content.chunks.len(), chunk.into());
+            content.set(content.chunks.len(), Bytes::chunk(chunk));
         }
         fits
     }
@@ -196,7 +202,7 @@ impl Chunked {
         for position in offset.min(old) / CHUNK..end.div_ceil(CHUNK) {
             let start = position * CHUNK;
             if start >= old && start + CHUNK <= offset {
-                let zeros = zeros.get_or_insert_with(|| Bytes::from(&[0; CHUNK][..]));
+                let zeros = zeros.get_or_insert_with(|| Bytes::chunk(&[0; CHUNK]));
                 content.set(position, zeros.clone());
                 continue;
             }
@@ -208,7 +214,8 @@ impl Chunked {
                 let part = &bytes[written.start - offset..written.end - offset];
                 chunk[written.start - start..written.end - start].copy_from_slice(part);
             }
-            content.set(position, chunk[..CHUNK.min(old.max(end) - start)].into());
+            let length = CHUNK.min(old.max(end) - start);
+            content.set(position, Bytes::chunk(&chunk[..length]));
         }
     }
 }

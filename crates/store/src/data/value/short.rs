@@ -29,11 +29,20 @@ pub(crate) struct ShortBytes(Form);
 
 #[derive(Clone)]
 enum Form {
-    Here { length: u8, bytes: [u8; MOST] },
+    Here {
+        length: u8,
+        bytes: [u8; MOST],
+    },
     Elsewhere(Arc<[u8]>),
     Long(Arc<HeaderSlice<Header, [u8]>>),
+    /// A chunk of a long string, behind its checksum alone. No search needs its hash.
+    Chunk(Arc<HeaderSlice<u64, [u8]>>),
     InOp(Arc<InOp>),
 }
+
+/// The bytes in front of a string in its allocation, with the reference count.
+pub(crate) const LONG_OVERHEAD: usize = size_of::<usize>() + size_of::<Header>();
+pub(crate) const CHUNK_OVERHEAD: usize = size_of::<usize>() + size_of::<u64>();
 
 struct Header {
     checksum: u64,
@@ -101,6 +110,12 @@ impl SharedOp {
 }
 
 impl ShortBytes {
+    /// A chunk of a long string.
+    pub(crate) fn chunk(bytes: &[u8]) -> ShortBytes {
+        let checksum = XxHash3_64::oneshot(bytes);
+        ShortBytes(Form::Chunk(Arc::from_header_and_slice(checksum, bytes)))
+    }
+
     /// Takes other bytes. It keeps its allocation if they are as long, and no clone shares it.
     #[inline]
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
@@ -140,6 +155,7 @@ impl ShortBytes {
     pub(crate) fn checksum(&self) -> u64 {
         match &self.0 {
             Form::Long(long) => long.header.checksum,
+            Form::Chunk(chunk) => chunk.header,
             Form::InOp(long) => long.checksum,
             _ => XxHash3_64::oneshot(self),
         }
@@ -151,12 +167,14 @@ impl Relocate for ShortBytes {
         let size = match &self.0 {
             Form::Here { .. } => return,
             Form::Elsewhere(bytes) => (size_of::<usize>() + bytes.len(), Arc::count(bytes)),
-            Form::Long(long) => (size_of::<usize>() + size_of_val(&**long), Arc::count(long)),
+            Form::Long(long) => (LONG_OVERHEAD + long.slice.len(), Arc::count(long)),
+            Form::Chunk(chunk) => (CHUNK_OVERHEAD + chunk.slice.len(), Arc::count(chunk)),
             Form::InOp(long) => (2 * size_of::<usize>() + long.op.len(), Arc::count(long)),
         };
         pass.offer_string(self, size, |old| {
             ShortBytes(match &old.0 {
                 Form::Elsewhere(bytes) => Form::Elsewhere(bytes[..].into()),
+                Form::Chunk(chunk) => Form::Chunk(Arc::from_header_and_slice(chunk.header, old)),
                 _ => Form::Long(Arc::from_header_and_slice(Header::new(old.checksum()), old)),
             })
         });
@@ -188,6 +206,7 @@ impl Deref for ShortBytes {
             Form::Here { length, bytes } => &bytes[..usize::from(*length)],
             Form::Elsewhere(bytes) => bytes,
             Form::Long(long) => &long.slice,
+            Form::Chunk(chunk) => &chunk.slice,
             Form::InOp(long) => long.bytes(),
         }
     }
