@@ -258,9 +258,16 @@ impl<S: StateMachine> Replica<S> {
             self.disk.disown_log();
             return self.begin_recovery();
         }
+        let view = self.promised;
+        let follows =
+            !self.disk.is_unverified && self.last_normal == view && !self.members.leads(view);
+        if !follows && !self.may_vote() {
+            // A lease may still rely on the earlier process: as a backup, or as the primary that granted it.
+            self.recovery.again_at = self.bound_until;
+            return;
+        }
         (self.disk.resuming, self.rejoins) = (false, true);
         self.recovery = Recovering::new(self.members);
-        let view = self.promised;
         if core::mem::take(&mut self.disk.stopped) {
             // In disk mode the log takes the place of the file.
             if self.commit > OpNumber(0) {

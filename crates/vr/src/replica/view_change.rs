@@ -172,6 +172,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Votes for the view that was promised.
     pub(super) fn vote(&mut self, view: View) {
+        assert!(self.may_vote(), "a vote while a lease relies on the voter");
         self.view = view;
         self.leave_normal();
         self.view_change.starters = ReplicaSet::of(self.members.own());

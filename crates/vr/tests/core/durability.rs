@@ -564,3 +564,30 @@ fn rule_43_a_later_checkpoint_is_taken_only_after_the_logs_were_compared() {
         assert_eq!(backup.replica.op(), OpNumber(4));
     }
 }
+
+#[test]
+fn rule_15_a_replica_that_starts_from_its_disk_votes_only_when_no_lease_can_rely_on_it() {
+    // The primary of view 0, and a backup that has promised view 1.
+    for (index, promised) in [(0, 0), (2, 1)] {
+        let mut config = on_disk(3, index);
+        config.timing.lease = 100 * MS;
+        let mut bench = restored(config, promised, stored([enter(0, 0, &entries(&["a"]))]));
+        let end = bench.now.plus(100 * MS);
+        assert_eq!(bench.tick(), []);
+        assert_eq!(bench.replica.deadline(), end);
+        assert_eq!(bench.tick_after(99), []);
+        let vote = Message::StartViewChange(StartViewChange { view: View(1) });
+        assert!(bench.tick_after(1).contains(&Effect::Broadcast(vote)));
+    }
+}
+
+#[test]
+fn rule_15_a_start_waits_for_no_lease_at_a_backup_that_goes_on_or_at_the_only_voter() {
+    for (replicas, index) in [(3, 1), (1, 0)] {
+        let mut config = on_disk(replicas, index);
+        config.timing.lease = 100 * MS;
+        let mut bench = restored(config, 0, stored([enter(0, 0, &entries(&["a"]))]));
+        bench.tick();
+        assert_eq!(bench.shows().status, electrode_vr::Status::Normal);
+    }
+}

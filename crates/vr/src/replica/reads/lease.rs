@@ -152,6 +152,11 @@ impl<S: StateMachine> Replica<S> {
         self.now < self.bound_until && kept(Rule::LeaseWaitedFor)
     }
 
+    /// Whether a vote for a newer view would break no lease. Only voters hold leases, so a group's only voter always may.
+    pub(in crate::replica) fn may_vote(&self) -> bool {
+        !self.is_bound() || self.support() == 0
+    }
+
     /// No lease relies on this replica any more.
     pub(in crate::replica) fn release(&mut self) {
         self.bound_until = Time(0);

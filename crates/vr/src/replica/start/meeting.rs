@@ -129,7 +129,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// An answer to a replica that has a promise on disk.
     pub(in crate::replica) fn on_met(&mut self, past: Past) {
-        if self.status != Status::Recovering || self.meeting.over {
+        // A reply still counts while the replica waits for its earlier process's leases to end.
+        if self.status != Status::Recovering || self.meeting.over && !self.disk.resuming {
             return;
         }
         let is_disowned = self.disown_if_old(past);

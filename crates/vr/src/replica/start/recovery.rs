@@ -219,6 +219,9 @@ impl<S: StateMachine> Replica<S> {
         if !self.meeting.over {
             return self.meeting_reason();
         }
+        if self.disk.resuming {
+            return String::from("starting: waiting for read leases from before the start to end");
+        }
         if self.too_many_recover() {
             let what = match self.on_disk() {
                 true => "their logs are gone, and the group's state",
