@@ -241,3 +241,21 @@ fn rule_24_a_replica_remembers_what_others_promised_and_acknowledged() {
     primary.vote(2, 1 << 20);
     assert_eq!(told(&mut primary, 2).0, past(0, 0, 0));
 }
+
+#[test]
+fn rule_24_a_replica_waits_for_all_voters_while_no_reply_shows_a_view_that_works() {
+    let (mut bench, nonce) = from_disk(&["a", "b"]);
+    assert_eq!(bench.hear(2, answer(nonce, 8, None, Past::default())), []);
+    // Replica 0 has counted the acknowledgements, and has left its view since.
+    let effects = bench.hear(0, answer(nonce, 8, None, past(3, 3, 3)));
+    assert_eq!(effects[0], erase());
+    assert_eq!(bench.shows().status, Status::Recovering);
+
+    let (mut bench, nonce) = from_disk(&["a", "b"]);
+    bench.hear(2, answer(nonce, 8, None, Past::default()));
+    for _ in 0..4 {
+        assert_eq!(bench.shows().status, Status::Recovering);
+        bench.tick_after(70);
+    }
+    assert_eq!(bench.shows().status, Status::Normal, "replica 0 has died");
+}

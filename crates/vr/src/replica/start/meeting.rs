@@ -143,9 +143,8 @@ impl<S: StateMachine> Replica<S> {
         self.conclude_meeting();
     }
 
-    /// This replica takes part when f others have the same settings. If the group works, its
-    /// primary's answer is waited for as well, since the primary knows what this replica
-    /// acknowledged.
+    /// This replica takes part when f others have the same settings. It also waits for the replica that
+    /// knows what it acknowledged: the primary if the group works, and otherwise any voter may be that one.
     fn conclude_meeting(&mut self) {
         let answers = self.meeting.answers.iter().flatten();
         let fit = answers.clone().filter(|it| it.difference.is_none()).count();
@@ -154,10 +153,13 @@ impl<S: StateMachine> Replica<S> {
         }
         let view = answers.filter_map(|answer| answer.view).max();
         let members = self.members;
-        let primary = view.map(|view| members.primary(view));
-        let waits = primary.is_some_and(|primary| {
-            members.is_other(primary) && self.meeting.answers[primary.index()].is_none()
-        });
+        let is_missing = |replica: ReplicaId| {
+            members.is_other(replica) && self.meeting.answers[replica.index()].is_none()
+        };
+        let waits = match view {
+            Some(view) => is_missing(members.primary(view)),
+            None => self.disk.resuming && members.voters().any(is_missing),
+        };
         if waits && self.meeting.questions <= PATIENT_QUESTIONS {
             return;
         }
