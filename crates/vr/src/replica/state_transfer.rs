@@ -120,6 +120,8 @@ pub(super) struct Transfer<P: Pieces> {
     base: OpNumber,
     staged: Vec<Entry>,
     staged_bytes: usize,
+    /// Chunks of the log that came before the one in front of them, and their senders, by the op that they follow.
+    early_log: BTreeMap<OpNumber, (ReplicaId, NewState)>,
     partial: Option<Partial<P>>,
     /// The offsets in that checkpoint from which chunks were asked for and haven't been read.
     asked: BTreeSet<u64>,
@@ -174,6 +176,21 @@ impl<P: Pieces> Transfer<P> {
             next = early.map(|early| early.remove_entry());
         }
         Ok(())
+    }
+
+    /// Keeps a chunk of the log until those in front of it are staged. Its source doesn't send it
+    /// again, so dropping it would cost a retry timeout.
+    fn hold_early_log(&mut self, from: ReplicaId, chunk: NewState, most: usize) {
+        self.early_log.insert(chunk.after.op, (from, chunk));
+        if self.early_log.len() > most {
+            self.early_log.pop_last();
+        }
+    }
+
+    /// The held chunk that follows the staged entries.
+    fn take_early_log(&mut self) -> Option<(ReplicaId, NewState)> {
+        self.early_log = self.early_log.split_off(&self.end);
+        self.early_log.remove(&self.end)
     }
 
     /// A whole checkpoint is here, and the staged entries have to follow it.
@@ -234,6 +251,7 @@ impl<S: StateMachine> Replica<S> {
             base: end,
             staged: Vec::new(),
             staged_bytes: 0,
+            early_log: BTreeMap::new(),
             partial: None,
             asked: BTreeSet::new(),
             early: BTreeMap::new(),
@@ -468,13 +486,21 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn on_new_state(&mut self, from: ReplicaId, answer: NewState) {
+        let mut next = Some((from, answer));
+        while let Some((from, chunk)) = next {
+            self.take_log_chunk(from, chunk);
+            next = self.transfer.as_mut().and_then(Transfer::take_early_log);
+        }
+    }
+
+    fn take_log_chunk(&mut self, from: ReplicaId, answer: NewState) {
         let NewState {
             view,
             nonce,
             after,
-            entries,
             log,
             commit,
+            ..
         } = answer;
         let op = log.op;
         let impossible = op.0 >= OpNumber::LIMIT || commit > op || after.op > op;
@@ -488,6 +514,10 @@ impl<S: StateMachine> Replica<S> {
         let Some(transfer) = &mut self.transfer else {
             return;
         };
+        if transfer.purpose != Purpose::CatchUp && after.op > transfer.end {
+            return transfer.hold_early_log(from, answer, self.config.limits.chunks_ahead);
+        }
+        let entries = answer.entries;
         if transfer.purpose == Purpose::CatchUp {
             if from == primary {
                 self.adaptive.flag.learn_end(op);

@@ -363,6 +363,35 @@ fn rule_12_chunks_are_asked_for_ahead_and_may_come_in_any_order() {
 }
 
 #[test]
+fn rule_12_a_replica_that_joins_a_view_takes_the_chunks_of_its_log_in_any_order() {
+    let log = entries(&["a", "b", "c"]);
+    for order in [
+        [0, 1, 2],
+        [0, 2, 1],
+        [1, 0, 2],
+        [1, 2, 0],
+        [2, 0, 1],
+        [2, 1, 0],
+    ] {
+        let mut backup = Bench::normal(config(3, 2));
+        let (nonce, _) = asked_state(&backup.hear(1, start_view(1, 0, &log)));
+        for after in order {
+            let Message::NewState(mut chunk) = new_state(1, nonce, after, &log, 0) else {
+                unreachable!()
+            };
+            chunk.entries.truncate(1);
+            backup.hear(1, Message::NewState(chunk));
+        }
+        let shown = backup.shows();
+        assert_eq!(
+            (shown.status, shown.op),
+            (Status::Normal, OpNumber(3)),
+            "{order:?}"
+        );
+    }
+}
+
+#[test]
 fn answers_to_other_questions_are_ignored() {
     let mut backup = Bench::normal(config(3, 2));
     let log = entries(&["a"]);
