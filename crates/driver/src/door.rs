@@ -18,8 +18,8 @@ use std::sync::Arc;
 use electrode_parts::Parts;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Payload, Prepare,
-    QuotaClass, ReplicaId, Reply, RequestNumber, Start, StateMachine, Time, Token, View,
+    AnyMachine, ClientId, Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Payload,
+    Prepare, QuotaClass, ReplicaId, Reply, RequestNumber, Start, Time, Token, View,
 };
 use electrode_wire::admission::Refusal;
 use electrode_wire::part::is_part;
@@ -393,7 +393,7 @@ impl Door {
         &self,
         view: View,
         received: &Received,
-        machine: &impl StateMachine,
+        machine: &AnyMachine<'_>,
     ) -> Option<Received> {
         let (question, op) = match received {
             Received::Register { token, .. } => (Question::registration(*token), None),
@@ -423,7 +423,7 @@ impl Door {
         };
         let is_admin = |known: Known| self.admins.admit(known.key);
         let lacks_group_key = !self.admins.is_empty()
-            && op.is_some_and(|op| machine.is_admin(op))
+            && op.is_some_and(|op| machine.classify(op).is_admin)
             && !self.clients.known(caller).is_some_and(is_admin);
         if !lacks_group_key && !self.rights(caller).is_some_and(exceeds) {
             return None;

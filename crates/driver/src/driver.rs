@@ -25,8 +25,8 @@ use std::collections::VecDeque;
 use electrode_vr::Nonce;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
-    Config, Durability, Effect, Entry, Input, OpNumber, Replica, ReplicaId, RestoreError,
-    SavedState, Start, StateMachine, Stored, Time,
+    AnyMachine, Config, Durability, Effect, Entry, Input, OpNumber, Replica, ReplicaId,
+    RestoreError, SavedState, Start, Stored, Time,
 };
 
 use crate::{Door, Happened, Received, System};
@@ -100,7 +100,7 @@ pub struct Counts {
 
 /// The configuration and state with which a driver begins.
 #[derive(Debug)]
-pub struct Setup<S> {
+pub struct Setup<'m> {
     /// The core's configuration; in disk mode its time-out for resending is raised to what a disk
     /// needs.
     pub config: Config,
@@ -112,7 +112,7 @@ pub struct Setup<S> {
     /// and no log: the state that it saved at its last stop.
     pub saved: Option<SavedState>,
     /// The state machine, as new.
-    pub machine: S,
+    pub machine: AnyMachine<'m>,
     /// The door, which knows which replica this is and admits packets.
     pub door: Door,
     /// Whether the thread never sleeps.
@@ -121,8 +121,8 @@ pub struct Setup<S> {
 
 /// One running replica, without the system that it runs on.
 #[derive(Clone, Debug)]
-pub struct Driver<S: StateMachine> {
-    core: Replica<S>,
+pub struct Driver<'m> {
+    core: Replica<'m>,
     door: Door,
     busy_poll: bool,
     /// None while fenced.
@@ -173,12 +173,12 @@ pub struct Driver<S: StateMachine> {
     counts: Counts,
 }
 
-impl<S: StateMachine> Driver<S> {
+impl<'m> Driver<'m> {
     /// A driver that hasn't had its first turn.
     ///
     /// # Errors
     /// The state on disk isn't one of this replica.
-    pub fn new(setup: Setup<S>, now: Time, entropy: Nonce) -> Result<Driver<S>, RestoreError> {
+    pub fn new(setup: Setup<'m>, now: Time, entropy: Nonce) -> Result<Driver<'m>, RestoreError> {
         Driver::with_batches(setup, std::iter::empty(), now, entropy)
     }
 
@@ -187,11 +187,11 @@ impl<S: StateMachine> Driver<S> {
     /// # Errors
     /// As [`Driver::new`]; or a batch can't be read.
     pub fn with_batches(
-        setup: Setup<S>,
+        setup: Setup<'m>,
         batches: impl Iterator<Item = Result<Vec<Entry>, RestoreError>>,
         now: Time,
         entropy: Nonce,
-    ) -> Result<Driver<S>, RestoreError> {
+    ) -> Result<Driver<'m>, RestoreError> {
         let Setup {
             mut config,
             start,
@@ -254,7 +254,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Takes one turn: does everything that can be done now, until there is nothing left but to
     /// wait.
-    pub fn turn<Y: System<S>>(&mut self, system: &mut Y, ready: Ready) -> Result<(), Y::Error> {
+    pub fn turn<Y: System>(&mut self, system: &mut Y, ready: Ready) -> Result<(), Y::Error> {
         self.counts.turns += 1;
         self.disk_rang |= ready.disk;
         self.recall(system)?;
@@ -326,7 +326,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// A turn without messages and timers. The front serves its clients between two of them.
-    fn execute_backlog<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    fn execute_backlog<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let before = self.core.commit();
         self.now = system.now();
         self.door.set_now(self.now);
@@ -353,7 +353,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// A primary's kernel needs the lease holders, and a backup's reads need the kernel's last op.
-    fn exchange_for_leases<Y: System<S>>(&mut self, system: &mut Y) {
+    fn exchange_for_leases<Y: System>(&mut self, system: &mut Y) {
         match (self.armed, system.host()) {
             (Some(Armed::Primary), Some(host)) => host.set_holders(self.core.holders()),
             (Some(Armed::Backup), Some(host)) if self.core.has_waiting_reads() => {
@@ -365,7 +365,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// The kernel may answer for a primary whose turn this was, if it is in office (protocol.md,
     /// rule 22).
-    fn note_turn<Y: System<S>>(&mut self, system: &mut Y) {
+    fn note_turn<Y: System>(&mut self, system: &mut Y) {
         if self.armed != Some(Armed::Primary) {
             return;
         }
@@ -378,7 +378,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Hands over to another replica if this one leads, before its process stops, for example. The
     /// next turns do the rest.
-    pub fn hand_over<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub fn hand_over<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         self.recall(system)?;
         self.now = system.now();
         self.step(system, Input::HandOver)?;
@@ -411,7 +411,7 @@ impl<S: StateMachine> Driver<S> {
     ///
     /// # Panics
     /// The gate is closed: the state would be ahead of the promise on disk.
-    pub fn stop<Y: System<S>>(&mut self, system: &mut Y) -> Result<Option<SavedState>, Y::Error> {
+    pub fn stop<Y: System>(&mut self, system: &mut Y) -> Result<Option<SavedState>, Y::Error> {
         assert!(self.gate.is_none(), "the promise is durable");
         self.recall(system)?;
         if kept(Rule::StopDrainsRing) {
@@ -420,11 +420,11 @@ impl<S: StateMachine> Driver<S> {
         Ok(self.core.saved_state())
     }
 
-    fn tick_when_due<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    fn tick_when_due<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         if self.gate.is_some() {
             return Ok(());
         }
-        let due = |driver: &Driver<S>| driver.now >= driver.core.deadline();
+        let due = |driver: &Driver<'_>| driver.now >= driver.core.deadline();
         if self.now >= self.next_heard || due(self) {
             self.next_heard = self.now.plus(HEARD);
             self.give_heard(system)?;
@@ -448,7 +448,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Gives the core one input and carries out the effects, as far as the gate. While the gate is
     /// closed, the core gets no input.
-    fn step<Y: System<S>>(&mut self, system: &mut Y, input: Input) -> Result<(), Y::Error> {
+    fn step<Y: System>(&mut self, system: &mut Y, input: Input) -> Result<(), Y::Error> {
         if self.gate.is_some() {
             return Ok(());
         }
@@ -457,7 +457,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Carries out the waiting effects, as far as the gate.
-    fn carry_out<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    fn carry_out<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         while self.gate.is_none()
             && let Some(effect) = self.effects.pop_front()
         {
@@ -468,7 +468,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core one input; its effects queue up behind those that are waiting.
-    fn give<Y: System<S>>(&mut self, system: &mut Y, input: Input) {
+    fn give<Y: System>(&mut self, system: &mut Y, input: Input) {
         system.saw(self, Happened::Given(&input));
         self.core.step(self.now, input, &mut self.fresh);
         if !self.fresh.is_empty() {
@@ -478,10 +478,10 @@ impl<S: StateMachine> Driver<S> {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// The core.
     #[must_use]
-    pub fn core(&self) -> &Replica<S> {
+    pub fn core(&self) -> &Replica<'_> {
         &self.core
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use electrode_fastpath::host::{Host, Memory};
 use electrode_vr::{
     Effect, Epoch, GroupId, Input, LogBounds, LogEnd, Message, Nonce, Note, OpNumber, Prepare,
-    Promise, ReplicaId, Reply, SavedState, StateMachine, Time, UnixTime, View, Write,
+    Promise, ReplicaId, Reply, SavedState, Time, UnixTime, View, Write,
 };
 use electrode_wire::Question;
 use electrode_wire::admission::Refusal;
@@ -22,9 +22,9 @@ const CLAIM_PATIENCE: u64 = 10 * MS;
 
 /// A machine that a replica runs on: everything that differs between Linux and a simulated one. It
 /// has several parts, each a trait of its own, and is implemented for whatever has all of them.
-pub trait System<S: StateMachine>: Clock + Network<S> + Storage + Kernel + Observer<S> {}
+pub trait System: Clock + Network + Storage + Kernel + Observer {}
 
-impl<S: StateMachine, Y: Clock + Network<S> + Storage + Kernel + Observer<S>> System<S> for Y {}
+impl<Y: Clock + Network + Storage + Kernel + Observer> System for Y {}
 
 /// A part of a system that may fail.
 pub trait Fallible {
@@ -55,7 +55,7 @@ pub trait Clock {
 
 /// The socket. A system that has bytes passes them through the [`Door`] that it is given; one
 /// without bytes needn't.
-pub trait Network<S: StateMachine>: Fallible {
+pub trait Network: Fallible {
     /// Receives up to [`BATCH`](crate::BATCH) datagrams, and says how many messages they have. Fewer
     /// than [`BATCH`](crate::BATCH) means that no more are there.
     ///
@@ -90,7 +90,7 @@ pub trait Network<S: StateMachine>: Fallible {
     ///
     /// # Errors
     /// The question isn't answered.
-    fn answer_status(&mut self, driver: &Driver<S>, nonce: Nonce) -> Result<Vec<u8>, Refusal>;
+    fn answer_status(&mut self, driver: &Driver<'_>, nonce: Nonce) -> Result<Vec<u8>, Refusal>;
     /// An encoded answer goes to the address that asked.
     fn answer(&mut self, door: &mut Door, to: SocketAddr, message: Vec<u8>);
 }
@@ -219,22 +219,22 @@ pub trait Kernel: Fallible {
 }
 
 /// The people and programs that watch a replica. All but the first method do nothing by default.
-pub trait Observer<S: StateMachine>: Fallible {
+pub trait Observer: Fallible {
     /// Something that a person should know.
     fn note(&mut self, note: Note);
     /// Whether an admitted datagram reaches the core. An observer can lose it here.
-    fn reaches(&mut self, _driver: &Driver<S>, _received: &Received) -> bool {
+    fn reaches(&mut self, _driver: &Driver<'_>, _received: &Received) -> bool {
         true
     }
     /// Called right before an effect takes place.
     ///
     /// # Errors
     /// The observer lets the replica crash here.
-    fn before(&mut self, _driver: &Driver<S>, _effect: &Effect) -> Result<(), Self::Error> {
+    fn before(&mut self, _driver: &Driver<'_>, _effect: &Effect) -> Result<(), Self::Error> {
         Ok(())
     }
     /// Called when something happened that is no effect.
-    fn saw(&mut self, _driver: &Driver<S>, _what: Happened<'_>) {}
+    fn saw(&mut self, _driver: &Driver<'_>, _what: Happened<'_>) {}
 }
 
 /// A reply, and the question that it answers.

@@ -10,7 +10,7 @@ use electrode_redis_machine::{Machine, Workers};
 use electrode_replica::saved::now;
 use electrode_store::rdb::{self, Summary, libraries};
 use electrode_store::{Kv, level};
-use electrode_vr::{ClientId, Context, OpNumber, StateMachine as _};
+use electrode_vr::{ClientId, Context, CoreMachine as _, OpNumber, StateMachine as _};
 
 use super::commands::{CutOff, Writes};
 use super::position::Position;

@@ -11,9 +11,9 @@ use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::stopwatch::Stopwatch;
 use electrode_store::{Defragmentation, Kv, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::state_machine::Step;
 use electrode_vr::{
-    Context, Credit, Payload, RestoreError, SplitMix64, StateMachine, StoredSettings,
+    Context, CoreMachine, Credit, OpClass, Payload, RestoreError, SplitMix64, StateMachine, Step,
+    StoredSettings,
 };
 
 use crate::allocated::Allocated;
@@ -324,6 +324,7 @@ impl Machine {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for Machine {
     type Snapshot = Kv;
 
@@ -331,8 +332,104 @@ impl StateMachine for Machine {
         self.apply_by(context, |store| store.apply(context, op))
     }
 
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        let store = self.store();
+        // Other shards copy a version of the catalog, so no power cut may take it back.
+        store.needs_disk(op)
+            || store.cluster().is_some() && settings::catalog::changes_libraries(op)
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        self.store().is_cacheable(op)
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        self.store().is_read(op) || shared::is_request(op)
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.store().keys(op, name)
+    }
+
+    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        self.store().is_within(op, prefix)
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(0, op)
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        self.store().elapsed_from_level()
+    }
+
+    fn has_timers(&self) -> bool {
+        self.store().has_timers()
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.abandon_jobs();
+        self.store_mut().advance(context);
+    }
+
+    fn level(&self) -> u32 {
+        self.store().level()
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        self.store().session_close_level()
+    }
+
+    fn digest_version(&self) -> u32 {
+        self.store().digest_version()
+    }
+
+    fn snapshot(&self) -> Kv {
+        let snapshot = self.store().snapshot();
+        // A limit may be set while the snapshot is in use.
+        match self.0.resident.get().is_some() && self.0.spools.borrow().is_some() {
+            true => self.0.snapshots.borrow_mut().movable(snapshot),
+            false => snapshot,
+        }
+    }
+
+    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
+        self.abandon_jobs();
+        self.store_mut().restore(snapshot)?;
+        self.note_keys();
+        Ok(())
+    }
+
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Kv>> {
+        Some(self)
+    }
+
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Kv>> {
+        Some(self)
+    }
+}
+
+impl CoreMachine for Machine {
     fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
         self.apply_by(context, |store| store.apply_shared(context, op))
+    }
+
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        if self.refuses(op) && self.is_read(op) {
+            return Some(slot::refusal(slot::PAUSED));
+        }
+        let store = self.store();
+        match store.read_at(elapsed, op) {
+            None => shared::read(&store, op),
+            Some(report) if cluster::Op::is_read(op) && op != slot::SHARDS_REQUEST => {
+                Some(shared::with_digests(report, &store))
+            }
+            result => result,
+        }
+    }
+
+    fn classify(&self, op: &[u8]) -> OpClass {
+        self.store().classify(op)
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
@@ -443,19 +540,8 @@ impl StateMachine for Machine {
         self.time_slice().is_used_up()
     }
 
-    fn needs_disk(&self, op: &[u8]) -> bool {
-        let store = self.store();
-        // Other shards copy a version of the catalog, so no power cut may take it back.
-        store.needs_disk(op)
-            || store.cluster().is_some() && settings::catalog::changes_libraries(op)
-    }
-
     fn adaptive_from_level(&self) -> u32 {
         self.store().adaptive_from_level()
-    }
-
-    fn is_urgent(&self, op: &[u8]) -> bool {
-        self.store().is_urgent(op)
     }
 
     fn credit(&self, op_bytes: usize) -> Credit {
@@ -466,80 +552,8 @@ impl StateMachine for Machine {
         credit
     }
 
-    fn is_admin(&self, op: &[u8]) -> bool {
-        self.store().is_admin(op)
-    }
-
     fn stored_settings(&self) -> Option<StoredSettings> {
         self.store().stored_settings()
-    }
-
-    fn is_cacheable(&self, op: &[u8]) -> bool {
-        self.store().is_cacheable(op)
-    }
-
-    fn is_read(&self, op: &[u8]) -> bool {
-        self.store().is_read(op) || shared::is_request(op)
-    }
-
-    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
-        self.store().keys(op, name)
-    }
-
-    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
-        self.store().is_within(op, prefix)
-    }
-
-    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        self.read_at(0, op)
-    }
-
-    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
-        if self.refuses(op) && self.is_read(op) {
-            return Some(slot::refusal(slot::PAUSED));
-        }
-        let store = self.store();
-        match store.read_at(elapsed, op) {
-            None => shared::read(&store, op),
-            Some(report) if cluster::Op::is_read(op) && op != slot::SHARDS_REQUEST => {
-                Some(shared::with_digests(report, &store))
-            }
-            result => result,
-        }
-    }
-
-    fn elapsed_from_level(&self) -> Option<u32> {
-        self.store().elapsed_from_level()
-    }
-
-    fn has_timers(&self) -> bool {
-        self.store().has_timers()
-    }
-
-    fn advance(&mut self, context: &Context) {
-        self.abandon_jobs();
-        self.store_mut().advance(context);
-    }
-
-    fn level(&self) -> u32 {
-        self.store().level()
-    }
-
-    fn session_close_level(&self) -> Option<u32> {
-        self.store().session_close_level()
-    }
-
-    fn digest_version(&self) -> u32 {
-        self.store().digest_version()
-    }
-
-    fn snapshot(&self) -> Kv {
-        let snapshot = self.store().snapshot();
-        // A limit may be set while the snapshot is in use.
-        match self.0.resident.get().is_some() && self.0.spools.borrow().is_some() {
-            true => self.0.snapshots.borrow_mut().movable(snapshot),
-            false => snapshot,
-        }
     }
 
     fn empty_snapshot(&self) -> Kv {
@@ -556,12 +570,5 @@ impl StateMachine for Machine {
 
     fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {
         self.store().migrate_snapshot(bytes)
-    }
-
-    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
-        self.abandon_jobs();
-        self.store_mut().restore(snapshot)?;
-        self.note_keys();
-        Ok(())
     }
 }

@@ -18,7 +18,7 @@ use electrode_driver::{
 use electrode_fastpath::host::Host;
 use electrode_vr::{
     Epoch, GroupId, LogEnd, Message, Nonce, Note, OpNumber, Prepare, Promise, ReplicaId,
-    SavedState, Standing, StateMachine, Time, UnixTime, View, Write,
+    SavedState, Standing, Time, UnixTime, View, Write,
 };
 use electrode_wire::admission::{Refusal, Refusals};
 use electrode_wire::claim::is_claim;
@@ -134,7 +134,7 @@ impl Clock for Linux {
     }
 }
 
-impl<S: StateMachine> Network<S> for Linux {
+impl Network for Linux {
     fn receive(&mut self) -> Result<usize, RunError> {
         let datagrams = self.outgoing.socket.receive();
         Ok(self.join_batch(datagrams.map_err(RunError::system("receiving"))?))
@@ -201,7 +201,7 @@ impl<S: StateMachine> Network<S> for Linux {
         left
     }
 
-    fn answer_status(&mut self, driver: &Driver<S>, nonce: Nonce) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, driver: &Driver<'_>, nonce: Nonce) -> Result<Vec<u8>, Refusal> {
         self.status_answer(driver, nonce)
     }
 
@@ -404,7 +404,7 @@ impl Kernel for Linux {
     }
 }
 
-impl<S: StateMachine> Observer<S> for Linux {
+impl Observer for Linux {
     fn note(&mut self, note: Note) {
         match note {
             Note::Entered {
@@ -422,7 +422,7 @@ impl<S: StateMachine> Observer<S> for Linux {
         }
     }
 
-    fn saw(&mut self, driver: &Driver<S>, what: Happened<'_>) {
+    fn saw(&mut self, driver: &Driver<'_>, what: Happened<'_>) {
         if let Happened::Joined = what {
             tracing::info!("this is group {:016x}", driver.door().group().0);
         }

@@ -27,8 +27,8 @@ use electrode_parts::full_packet;
 use electrode_status::metrics;
 use electrode_transport::Streams;
 use electrode_vr::{
-    Config, Durability, Epoch, IN_MEMORY, Limits, MAX_REPLICAS, Members, StateMachine, Status,
-    Terms, Time,
+    AnyMachine, Config, Durability, Epoch, IN_MEMORY, Limits, MAX_REPLICAS, Members, StateMachine,
+    Status, Terms, Time,
 };
 use electrode_wire::admission::Refusals;
 use electrode_wire::cipher::TRAILER_BYTES;
@@ -46,7 +46,6 @@ use crate::front::Front;
 use crate::journal;
 use crate::key_files;
 use crate::linux::{Linux, Outgoing, Streaming};
-use crate::machine::AnyMachine;
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
 use crate::reactor::{CLIENT, Reactor, Ready, Source};
@@ -67,7 +66,7 @@ use resolving::Resolving;
 /// One replica, started and not yet running: [`crate::run`] in two steps, for callers that need to
 /// know that it has started.
 pub struct Process<'m> {
-    driver: Driver<AnyMachine<'m>>,
+    driver: Driver<'m>,
     linux: Linux,
     reactor: Reactor,
     polling: Polling,
@@ -108,7 +107,11 @@ impl<'m> Process<'m> {
     /// The replica can't start.
     pub fn new<S: StateMachine + 'm>(mut options: Options, machine: S) -> Result<Self, RunError> {
         let app = options.app.take().unwrap_or_else(type_name::<S>);
-        Process::start(options, app, AnyMachine::new(machine))
+        Process::start(
+            options,
+            app,
+            AnyMachine::guarded(machine, crate::panics::name_op),
+        )
     }
 
     fn start(mut options: Options, app: String, machine: AnyMachine<'m>) -> Result<Self, RunError> {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use electrode_vr::{Replica, StateMachine, Status};
+use electrode_vr::{Replica, Status};
 
 /// What a replica does in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,7 +67,7 @@ impl RoleWatch {
         }
     }
 
-    pub(crate) fn update<S: StateMachine>(&mut self, core: &Replica<S>) {
+    pub(crate) fn update(&mut self, core: &Replica<'_>) {
         if self.subscribers.is_empty() {
             return;
         }

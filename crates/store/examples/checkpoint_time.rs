@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use electrode_store::{Kv, KvOp};
 use electrode_vr::{
     ClientId, Config, Durability, Epoch, GroupId, Input, Limits, Nonce, OpNumber, Pieces, Replica,
-    ReplicaId, RequestNumber, Start, StateMachine, Time, Timing, Token, UnixTime,
+    ReplicaId, RequestNumber, Start, Time, Timing, Token, UnixTime,
 };
 
 const VALUE: [u8; 1024] = [7; 1024];
@@ -36,10 +36,16 @@ fn main() {
         terms: None,
     };
     let start = Start::Bootstrap(GroupId(1));
-    let mut replica = Replica::new(config, start, Kv::default(), Time(0), Nonce(1));
+    let mut replica = Replica::new(
+        config,
+        start,
+        electrode_vr::AnyMachine::new(Kv::default()),
+        Time(0),
+        Nonce(1),
+    );
     replica.begin_with_sessions(1);
     let mut effects = Vec::new();
-    let mut step = |replica: &mut Replica<Kv>, input| {
+    let mut step = |replica: &mut Replica<'_>, input| {
         effects.clear();
         let begun = Instant::now();
         replica.step(Time(1), input, &mut effects);

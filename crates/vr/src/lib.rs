@@ -11,7 +11,9 @@
 
 extern crate alloc;
 
+pub mod any_machine;
 pub mod config;
+pub mod core_machine;
 pub mod effect;
 pub mod epoch;
 pub mod ids;
@@ -28,7 +30,9 @@ pub mod state_machine;
 pub mod status;
 pub mod terms;
 
+pub use any_machine::{AnyMachine, AnySnapshot, Guard};
 pub use config::{Config, Durability, Limits, Start, Timing};
+pub use core_machine::{CoreMachine, Credit, OpClass, Step, StoredSettings};
 pub use effect::{
     Effect, FastPathCommand, FastPathEvent, Input, MarkerWrite, Note, Promise, TailWrite, Write,
 };
@@ -53,6 +57,6 @@ pub use replica::state_transfer::log_readers::{LogChunk, LogReply};
 pub use replica::state_transfer::retention::LogBounds;
 pub use replica::stored::{Backlog, Source, Stored, StoredCheckpoint, StoredError};
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
-pub use state_machine::{Context, Credit, RestoreError, StateMachine, StoredSettings};
+pub use state_machine::{Context, RestoreError, StateMachine};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
 pub use terms::{FOUNDS, IN_MEMORY, Past, Terms};

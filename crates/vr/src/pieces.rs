@@ -204,7 +204,7 @@ impl<A: Pieces, B: Pieces> Joined<A, B> {
 
     /// An empty pair, whose second part starts from `second`.
     #[must_use]
-    pub(crate) fn empty_with(second: B) -> Joined<A, B> {
+    pub fn empty_with(second: B) -> Joined<A, B> {
         Joined {
             front: Vec::new(),
             first: A::default(),

@@ -27,6 +27,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use crate::any_machine::AnyMachine;
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Effect, FastPathEvent, Input, Note, Promise};
 use crate::epoch::Epoch;
@@ -39,7 +40,6 @@ use crate::message::{Bootstrap, Hello, HelloOk, Message};
 use crate::pieces::Pieces;
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::{Role, Snapshot, Status};
 use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past};
 
@@ -149,7 +149,7 @@ impl Peer {
 
 /// One replica.
 #[derive(Clone, Debug, Hash)]
-pub struct Replica<S: StateMachine> {
+pub struct Replica<'m> {
     config: Config,
     /// The present epoch, and its members as this replica sees them.
     epoch: Arc<Epoch>,
@@ -160,7 +160,7 @@ pub struct Replica<S: StateMachine> {
     addresses: Option<Arc<[alloc::string::String]>>,
     /// A later epoch of its group, of which a replica without other members has heard.
     later_epoch: Option<u32>,
-    machine: S,
+    machine: AnyMachine<'m>,
     out: Output,
     /// The latest time that an input brought.
     now: Time,
@@ -194,16 +194,16 @@ pub struct Replica<S: StateMachine> {
     table: ClientTable,
     registrations: Registrations,
     /// The latest checkpoint, while a peer fetches it.
-    checkpoint: Option<Checkpoint<S::Snapshot>>,
+    checkpoint: Option<Checkpoint>,
     /// The op at which a checkpoint was last due, or restored.
     checkpointed: OpNumber,
     /// Bytes of the entries executed since then.
     unsaved_bytes: usize,
     aging: state_transfer::retention::Aging,
     /// An earlier checkpoint that a peer is fetching. The log reaches back to it.
-    pinned: Option<Checkpoint<S::Snapshot>>,
+    pinned: Option<Checkpoint>,
     /// An operator's tool that reads the state.
-    reader: Option<Reader<S::Snapshot>>,
+    reader: Option<Reader>,
     log_readers: state_transfer::log_readers::LogReaders,
     peers: Vec<Peer>,
     primary: Primary,
@@ -222,11 +222,11 @@ pub struct Replica<S: StateMachine> {
     contact: leadership::contact::Contact,
     /// The latest sign of life of a primary.
     heard_of: Option<leadership::life::Heard>,
-    transfer: Option<Transfer<S::Snapshot>>,
+    transfer: Option<Transfer>,
     /// The nanoseconds until the first answer of the last transfer.
     state_round_trip: u64,
     /// The part of a checkpoint that an earlier transfer fetched.
-    fetched: Option<Partial<S::Snapshot>>,
+    fetched: Option<Partial>,
     /// Why fetching state makes no progress.
     obstacle: Option<Obstacle>,
     progress: Option<Progress>,
@@ -236,11 +236,11 @@ pub struct Replica<S: StateMachine> {
     lacks: Option<(OpNumber, Time)>,
     comparison: Comparison,
     outvoted_file: OutvotedFile,
-    repairs: Repairs<S::Snapshot>,
+    repairs: Repairs,
     recovery: Recovering,
     first_start: FirstStart,
     meeting: Meeting,
-    fast: Fast<S::Snapshot>,
+    fast: Fast,
     /// How often this replica resigned for want of progress since it last made any.
     abdications: u32,
     /// Until then this replica is bound by its acknowledgements, and joins no newer view (rule 15).
@@ -251,14 +251,20 @@ pub struct Replica<S: StateMachine> {
     floor: (View, View, OpNumber),
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<'m> Replica<'m> {
     /// A replica that is about to start. Its first effects come with the first [`Input::Tick`], due
     /// at once.
     ///
     /// # Panics
     /// A limit is 0.
     #[must_use]
-    pub fn new(config: Config, start: Start, machine: S, now: Time, entropy: Nonce) -> Replica<S> {
+    pub fn new(
+        config: Config,
+        start: Start,
+        machine: AnyMachine<'m>,
+        now: Time,
+        entropy: Nonce,
+    ) -> Replica<'m> {
         let (members, limits) = (Members::of(&config.epoch, config.own), &config.limits);
         assert!(
             limits.window > 0 && limits.batch_ops > 0 && limits.queue > 0,
@@ -476,7 +482,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The state machine, at the commit number.
     #[must_use]
-    pub fn machine(&self) -> &S {
+    pub fn machine(&self) -> &AnyMachine<'m> {
         &self.machine
     }
 

@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::core_machine::CoreMachine;
 use crate::ids::{ClientId, OpNumber, UnixTime};
 use crate::pieces::Pieces;
 
@@ -19,11 +20,6 @@ pub trait StateMachine {
     /// Executes one op. Clients can send any bytes: return an error for those that don't decode, and
     /// never panic. This also receives reads that a client sends as ordinary ops.
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8>;
-    /// The same for a state machine that keeps the op's bytes without a copy.
-    #[doc(hidden)]
-    fn apply_shared(&mut self, context: &Context, op: &crate::Payload) -> Vec<u8> {
-        self.apply(context, op)
-    }
     /// Whether an op changes nothing. Such an op is a read. Its bytes alone decide that, without
     /// running it.
     fn is_read(&self, op: &[u8]) -> bool {
@@ -50,13 +46,6 @@ pub trait StateMachine {
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
         let _ = op;
         None
-    }
-    /// The same when the elapsed clock shows this time ([`Context::elapsed`]), which may be later
-    /// than the last op's. The next op's time may be earlier again.
-    #[doc(hidden)]
-    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
-        let _ = elapsed;
-        self.read(op)
     }
     /// The level of operations from which [`Context::elapsed`] ignores steps of the wall clock.
     /// `None`: the state machine doesn't need that. A state machine that is already deployed has to
@@ -91,73 +80,11 @@ pub trait StateMachine {
     fn digest_version(&self) -> u32 {
         self.level()
     }
-    /// Whether the primary has to [`resolve`](StateMachine::resolve) this op before it orders it. Only
-    /// the primary asks, and may ask again.
-    #[doc(hidden)]
-    fn needs_resolving(&self, op: &[u8]) -> bool {
-        let _ = op;
-        false
-    }
-    /// Turns an op that only the primary can run into ops that every replica can (protocol.md, rule
-    /// 37). The state has every earlier op, and must not change. The last of the ops takes the
-    /// request's place; those before it belong to no session. `None`: ask again soon.
-    #[doc(hidden)]
-    fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
-        let _ = context;
-        Some(alloc::vec![op.into()])
-    }
-    /// The same on a copy of the state that has taken the `earlier` steps, which aren't committed yet.
-    /// `None`: `resolve` is called when they are.
-    #[doc(hidden)]
-    fn resolve_after(
-        &mut self,
-        earlier: &[Step<'_>],
-        context: &Context,
-        op: &[u8],
-    ) -> Option<Vec<Vec<u8>>> {
-        let _ = (earlier, context, op);
-        None
-    }
-    /// Whether `apply` would return quickly for this committed op. If not, the state machine may
-    /// prepare it in the background, and is asked again soon (rule 38). The state must not change.
-    /// `apply` may come nevertheless, or never.
-    #[doc(hidden)]
-    fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
-        let _ = (context, op);
-        true
-    }
-    /// Whether ops have used up the time of this step of the event loop. The replica may then pause (rule 38).
-    #[doc(hidden)]
-    fn should_yield(&self) -> bool {
-        false
-    }
-    /// Whether a backup waits for the state after this op. The primary then sends its commit number
-    /// without waiting for the next heartbeat.
-    #[doc(hidden)]
-    fn is_urgent(&self, op: &[u8]) -> bool {
-        let _ = op;
-        false
-    }
-
     /// Whether this op has to be on a majority's disks before it is executed, also with adaptive durability. Say so
     /// for an op on which another system relies, such as the grant of a lock. Later ops wait for it.
     fn needs_disk(&self, op: &[u8]) -> bool {
         let _ = op;
         false
-    }
-
-    /// Below this level, adaptive durability works as disk mode.
-    #[doc(hidden)]
-    fn adaptive_from_level(&self) -> u32 {
-        0
-    }
-    /// Which ops of up to `op_bytes` bytes the primary's kernel may acknowledge before they are executed
-    /// (fast-path.md, R14). Their clients get no result, so by default all. A state machine whose clients
-    /// take an acknowledgement for a success, or that resolves some ops, has to grant less.
-    #[doc(hidden)]
-    fn credit(&self, op_bytes: usize) -> Credit {
-        let _ = op_bytes;
-        Credit::ANY
     }
     /// Whether this read's result stays the same until the next op that is no read, whatever time passes.
     /// Under a lease, the primary's kernel may then repeat the result without calling
@@ -166,88 +93,26 @@ pub trait StateMachine {
         let _ = op;
         false
     }
-    /// Whether only holders of the group's key may send this op. Its bytes alone decide that.
-    #[doc(hidden)]
-    fn is_admin(&self, op: &[u8]) -> bool {
-        let _ = op;
-        false
-    }
-    /// The settings that are part of the state, once there are some (protocol.md, rule 40).
-    #[doc(hidden)]
-    fn stored_settings(&self) -> Option<StoredSettings> {
-        None
-    }
     /// The whole state, as it is now. Later ops don't change the snapshot. The replica does nothing
     /// else meanwhile, so the time that this takes must not grow with a large state. It is called
     /// at each checkpoint, when a peer needs one, for status requests, and about once a second to
     /// compare the replicas' digests.
     fn snapshot(&self) -> Self::Snapshot;
-    /// The snapshot to which received chunks are added. Only a wrapper that hides the type of a state
-    /// machine needs more than the default.
-    #[doc(hidden)]
-    fn empty_snapshot(&self) -> Self::Snapshot {
-        Self::Snapshot::default()
-    }
-    /// Converts a snapshot from a checkpoint of disk format 1. By default its bytes haven't changed.
-    #[doc(hidden)]
-    fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Self::Snapshot, RestoreError> {
-        let mut snapshot = self.empty_snapshot();
-        snapshot.add(bytes)?;
-        Ok(snapshot)
-    }
     /// Replaces the state by a snapshot, which has been verified. On an error the state is unchanged.
     ///
     /// # Errors
     /// The snapshot doesn't belong to this kind of state machine.
     fn restore(&mut self, snapshot: Self::Snapshot) -> Result<(), RestoreError>;
-}
-
-/// A call that a state machine gets when an entry of the log is committed.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub enum Step<'a> {
-    /// [`StateMachine::apply`].
-    Apply(Context, &'a [u8]),
-    /// [`StateMachine::advance`].
-    Advance(Context),
-}
-
-/// What the core has to know of the settings in a state machine's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StoredSettings {
-    /// The op that first stored them. Earlier ops were executed under the replicas' own settings.
-    pub since: OpNumber,
-    /// The names of those, which replicas no longer compare.
-    pub replaces: &'static [&'static str],
-    /// It replaces [`Config::lease_reads`](crate::Config::lease_reads).
-    pub read_leases: bool,
-    /// It replaces [`Config::backup_leases`](crate::Config::backup_leases).
-    pub backup_leases: bool,
-    /// The memory of a replica's process, in bytes. The log takes a share of it.
-    pub memory_limit: Option<u64>,
-    /// The level from which no release before 0.4.0 takes part.
-    pub level_of_xxh3: u32,
-}
-
-/// A state machine's promise to accept its next ops, if they start with certain bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Credit {
-    /// How many ops.
-    pub ops: u64,
-    /// The bits that count, of an op's first eight bytes as a little-endian number. A shorter op is
-    /// padded with zeros.
-    pub mask: u64,
-    /// The value of those bits.
-    pub pattern: u64,
-}
-
-impl Credit {
-    /// Any number of any ops.
-    pub const ANY: Credit = Credit {
-        ops: u64::MAX,
-        mask: 0,
-        pattern: 0,
-    };
+    /// The same state machine with its internal methods. Only the state machines that ship have them.
+    #[doc(hidden)]
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Self::Snapshot>> {
+        None
+    }
+    /// The same for the internal methods that change it.
+    #[doc(hidden)]
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Self::Snapshot>> {
+        None
+    }
 }
 
 /// The input of an op besides its bytes. It is the same at every replica, and again whenever the log is

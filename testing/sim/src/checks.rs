@@ -47,7 +47,7 @@ use electrode_vr::{
 
 use crate::card::Event;
 use crate::disk::Disk;
-use crate::machine::{Ledger, OpKey};
+use crate::machine::{Ledger, OpKey, WithLedger};
 use crate::plan::Plan;
 use crate::process::Seen;
 
@@ -219,10 +219,10 @@ impl Checks {
             backup_leases: false,
             terms: None,
         };
-        let machine = Ledger::default();
+        let machine = Ledger::default().wrapped();
         let begun = Replica::begin_with(config, Start::New, saved, machine, Time(0), Nonce(0));
         let verdict = match begun {
-            Ok(replica) if replica.machine().flaw() != 0 => Ok(()),
+            Ok(replica) if replica.ledger().flaw() != 0 => Ok(()),
             Ok(replica) => self.states.check(&replica.snapshot(), node),
             Err(error) => Err(format!(
                 "the backup of replica {node} is of no use: {error}"
@@ -291,7 +291,7 @@ impl Checks {
         if self.adaptive.is_on {
             self.look_at_adaptive(replica, &now, disk, node);
         }
-        self.delegated.note(replica.machine());
+        self.delegated.note(replica.ledger());
         self.lives[node].offices.note(process, at);
         let verdict = self.lives[node].offices.taken(process, node);
         self.require(alive::NO_SIGN, verdict);
@@ -344,7 +344,7 @@ impl Checks {
     /// The step has raised the commit number.
     fn committed_more(
         &mut self,
-        replica: &electrode_vr::Replica<Ledger>,
+        replica: &electrode_vr::Replica<'_>,
         disk: &Disk,
         now: &Snapshot,
         node: usize,
@@ -362,7 +362,7 @@ impl Checks {
             node,
         );
         self.require(committed::RULE, verdict);
-        if replica.machine().flaw() == 0 {
+        if replica.ledger().flaw() == 0 {
             let verdict = self.states.check(now, node);
             self.require(states::RULE, verdict);
         }
@@ -521,7 +521,7 @@ impl Checks {
         let node = process.id();
         leases::note(&mut self.lives[node], message);
         self.look_at_read_index(message);
-        self.adaptive.sent(message, process.core().machine(), node);
+        self.adaptive.sent(message, process.core().ledger(), node);
         let verdict = promises::sent(message, disk.promise, node);
         self.require(promises::RULE, verdict);
         if self.on_disk {
@@ -593,7 +593,7 @@ impl Checks {
             let verdict = offices.answers(node, message, self.starved, self.at);
             return self.require(alive::RULE, verdict);
         }
-        self.adaptive.sent(message, process.core().machine(), node);
+        self.adaptive.sent(message, process.core().ledger(), node);
         let verdict = acks::by_kernel(&self.lives[node], process, message, node);
         self.require(acks::RULE, verdict);
         if let Message::PrepareOk(PrepareOk {

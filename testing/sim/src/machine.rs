@@ -18,9 +18,9 @@ use std::rc::Rc;
 
 use electrode_store::Kv;
 use electrode_vr::pieces::Joined;
-use electrode_vr::state_machine::Step;
 use electrode_vr::{
-    Context, Credit, OpNumber, RestoreError, StateMachine, StoredSettings, UnixTime,
+    AnyMachine, Context, CoreMachine, Credit, OpClass, OpNumber, Payload, Replica, RestoreError,
+    StateMachine, Step, StoredSettings, UnixTime,
 };
 
 use crate::guest::{Guest, Instance};
@@ -85,6 +85,18 @@ pub(crate) struct Ledger {
     pub(crate) blind: RefCell<Vec<Blind>>,
 }
 
+/// A replica of the simulator.
+pub(crate) trait WithLedger {
+    /// Its state machine.
+    fn ledger(&self) -> &Ledger;
+}
+
+impl WithLedger for Replica<'_> {
+    fn ledger(&self) -> &Ledger {
+        self.machine().inspect()
+    }
+}
+
 /// The ledger's store.
 #[derive(Clone)]
 enum Inner {
@@ -106,14 +118,14 @@ impl std::fmt::Debug for Inner {
 }
 
 impl Inner {
-    fn look<R>(&self, work: impl FnOnce(&dyn StateMachine<Snapshot = Kv>) -> R) -> R {
+    fn look<R>(&self, work: impl FnOnce(&dyn CoreMachine<Snapshot = Kv>) -> R) -> R {
         match self {
             Inner::Own(store) => work(&**store),
             Inner::Shared(store) => work(&*store.borrow()),
         }
     }
 
-    fn change<R>(&mut self, work: impl FnOnce(&mut dyn StateMachine<Snapshot = Kv>) -> R) -> R {
+    fn change<R>(&mut self, work: impl FnOnce(&mut dyn CoreMachine<Snapshot = Kv>) -> R) -> R {
         match self {
             Inner::Own(store) => work(&mut **store),
             Inner::Shared(store) => work(&mut *store.borrow_mut()),
@@ -175,6 +187,11 @@ impl Ledger {
     pub(crate) fn with_store(self, store: Option<Store>) -> Ledger {
         let store = store.map_or(self.store, Inner::Shared);
         Ledger { store, ..self }
+    }
+
+    /// The same in the wrapper that ships.
+    pub(crate) fn wrapped(self) -> AnyMachine<'static> {
+        AnyMachine::inspectable(self)
     }
 
     /// Whether an op is a front's, which goes to the store as it is. It has a random seed where the
@@ -271,6 +288,98 @@ impl StateMachine for Ledger {
         self.store.change(|store| store.advance(context));
     }
 
+    fn needs_disk(&self, op: &[u8]) -> bool {
+        match self.is_of_front(op) {
+            true => self.store.look(|store| store.needs_disk(op)),
+            false => op.len() >= OP_FRONT && key_of(op).0.is_multiple_of(23),
+        }
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        let op = op.get(OP_FRONT..);
+        op.is_some_and(|op| self.store.look(|store| store.is_cacheable(op)))
+    }
+
+    fn level(&self) -> u32 {
+        self.level
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        let front = if self.is_of_front(op) { 0 } else { OP_FRONT };
+        op.get(front..)
+            .is_some_and(|op| self.store.look(|store| store.is_read(op)))
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        self.is_of_front(op) && self.store.look(|store| store.keys(op, name))
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(0, op)
+    }
+
+    fn snapshot(&self) -> Joined<Vec<u8>, Kv> {
+        let mut numbers = vec![self.executed, self.time.0, self.flaw];
+        for (client, number) in &self.latest {
+            numbers.extend([*client, *number]);
+        }
+        let numbers = numbers.iter().flat_map(|number| number.to_le_bytes());
+        Joined::new(numbers.collect(), self.store.look(|store| store.snapshot()))
+    }
+
+    fn restore(&mut self, snapshot: Joined<Vec<u8>, Kv>) -> Result<(), RestoreError> {
+        let (numbers, store) = snapshot.both();
+        let numbers: Vec<u64> = numbers.chunks(8).map(|number| word(number, 0)).collect();
+        let [executed, time, flaw, latest @ ..] = &numbers[..] else {
+            return Err(RestoreError("cut short".into()));
+        };
+        self.store.change(|own| own.restore(store.clone()))?;
+        (self.executed, self.time) = (*executed, UnixTime(*time));
+        self.flaw = *flaw;
+        self.restores += 1;
+        self.latest = latest.chunks(2).map(|pair| (pair[0], pair[1])).collect();
+        if let Some(guest) = &self.guest {
+            guest.restore(self.executed);
+        }
+        Ok(())
+    }
+
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Joined<Vec<u8>, Kv>>> {
+        Some(self)
+    }
+
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Joined<Vec<u8>, Kv>>> {
+        Some(self)
+    }
+}
+
+impl CoreMachine for Ledger {
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.apply(context, op)
+    }
+
+    /// A read's reply has the place of the op that was executed last.
+    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        if self.is_of_front(op) {
+            return self.store.look(|store| store.read_at(elapsed, op));
+        }
+        let mut reply = self.executed.to_le_bytes().to_vec();
+        reply.extend(op.get(..OP_FRONT)?);
+        reply.extend(
+            self.store
+                .look(|store| store.read_at(elapsed, &op[OP_FRONT..]))?,
+        );
+        Some(reply)
+    }
+
+    fn classify(&self, op: &[u8]) -> OpClass {
+        OpClass {
+            is_urgent: self.is_of_front(op)
+                && self.store.look(|store| store.classify(op).is_urgent),
+            is_admin: false,
+        }
+    }
+
     fn needs_resolving(&self, op: &[u8]) -> bool {
         self.is_of_front(op) && self.store.look(|store| store.needs_resolving(op))
     }
@@ -301,15 +410,8 @@ impl StateMachine for Ledger {
         self.store.look(|store| store.should_yield())
     }
 
-    fn needs_disk(&self, op: &[u8]) -> bool {
-        match self.is_of_front(op) {
-            true => self.store.look(|store| store.needs_disk(op)),
-            false => op.len() >= OP_FRONT && key_of(op).0.is_multiple_of(23),
-        }
-    }
-
-    fn is_urgent(&self, op: &[u8]) -> bool {
-        self.is_of_front(op) && self.store.look(|store| store.is_urgent(op))
+    fn adaptive_from_level(&self) -> u32 {
+        0
     }
 
     fn credit(&self, _op_bytes: usize) -> Credit {
@@ -320,71 +422,16 @@ impl StateMachine for Ledger {
         }
     }
 
-    fn is_cacheable(&self, op: &[u8]) -> bool {
-        let op = op.get(OP_FRONT..);
-        op.is_some_and(|op| self.store.look(|store| store.is_cacheable(op)))
-    }
-
     fn stored_settings(&self) -> Option<StoredSettings> {
         self.store.look(|store| store.stored_settings())
     }
 
-    fn level(&self) -> u32 {
-        self.level
+    fn empty_snapshot(&self) -> Joined<Vec<u8>, Kv> {
+        Default::default()
     }
 
-    fn is_read(&self, op: &[u8]) -> bool {
-        let front = if self.is_of_front(op) { 0 } else { OP_FRONT };
-        op.get(front..)
-            .is_some_and(|op| self.store.look(|store| store.is_read(op)))
-    }
-
-    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
-        self.is_of_front(op) && self.store.look(|store| store.keys(op, name))
-    }
-
-    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        self.read_at(0, op)
-    }
-
-    /// A read's reply has the place of the op that was executed last.
-    fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
-        if self.is_of_front(op) {
-            return self.store.look(|store| store.read_at(elapsed, op));
-        }
-        let mut reply = self.executed.to_le_bytes().to_vec();
-        reply.extend(op.get(..OP_FRONT)?);
-        reply.extend(
-            self.store
-                .look(|store| store.read_at(elapsed, &op[OP_FRONT..]))?,
-        );
-        Some(reply)
-    }
-
-    fn snapshot(&self) -> Joined<Vec<u8>, Kv> {
-        let mut numbers = vec![self.executed, self.time.0, self.flaw];
-        for (client, number) in &self.latest {
-            numbers.extend([*client, *number]);
-        }
-        let numbers = numbers.iter().flat_map(|number| number.to_le_bytes());
-        Joined::new(numbers.collect(), self.store.look(|store| store.snapshot()))
-    }
-
-    fn restore(&mut self, snapshot: Joined<Vec<u8>, Kv>) -> Result<(), RestoreError> {
-        let (numbers, store) = snapshot.both();
-        let numbers: Vec<u64> = numbers.chunks(8).map(|number| word(number, 0)).collect();
-        let [executed, time, flaw, latest @ ..] = &numbers[..] else {
-            return Err(RestoreError("cut short".into()));
-        };
-        self.store.change(|own| own.restore(store.clone()))?;
-        (self.executed, self.time) = (*executed, UnixTime(*time));
-        self.flaw = *flaw;
-        self.restores += 1;
-        self.latest = latest.chunks(2).map(|pair| (pair[0], pair[1])).collect();
-        if let Some(guest) = &self.guest {
-            guest.restore(self.executed);
-        }
-        Ok(())
+    fn migrate_snapshot(&self, _: &[u8]) -> Result<Joined<Vec<u8>, Kv>, RestoreError> {
+        Err(RestoreError("no ledger has disk format 1".into()))
     }
 }
 

@@ -116,7 +116,7 @@ pub(crate) struct Equipment {
 
 /// One running replica.
 pub(crate) struct Process {
-    driver: Driver<Ledger>,
+    driver: Driver<'static>,
     pub(crate) equipment: Equipment,
     /// Its front, if the plan has a service.
     pub(crate) port: Option<Box<dyn Port>>,
@@ -140,7 +140,7 @@ pub(crate) struct OnDisk {
 /// A replica as the checks see it, also amid its turns.
 #[derive(Clone, Copy)]
 pub(crate) struct Seen<'a> {
-    driver: &'a Driver<Ledger>,
+    driver: &'a Driver<'a>,
     equipment: &'a Equipment,
 }
 
@@ -250,7 +250,8 @@ impl Process {
             saved,
             machine: Ledger::at_level(plan.level)
                 .with_guest(plan.guest.clone(), index)
-                .with_store(store),
+                .with_store(store)
+                .wrapped(),
             door,
             busy_poll: false,
         };
@@ -303,7 +304,7 @@ impl Process {
         !matches!(status, Status::Recovering | Status::Starting)
     }
 
-    pub(crate) fn core(&self) -> &Replica<Ledger> {
+    pub(crate) fn core(&self) -> &Replica<'_> {
         self.driver.core()
     }
 
@@ -407,7 +408,7 @@ impl Process {
     fn on<'a, 'w>(
         &'a mut self,
         around: &'a mut Surroundings<'w>,
-    ) -> (&'a mut Driver<Ledger>, Simulated<'a, 'w>) {
+    ) -> (&'a mut Driver<'static>, Simulated<'a, 'w>) {
         let equipment = &mut self.equipment;
         (&mut self.driver, Simulated { around, equipment })
     }
@@ -418,7 +419,7 @@ impl<'a> Seen<'a> {
         self.equipment.index
     }
 
-    pub(crate) fn core(self) -> &'a Replica<Ledger> {
+    pub(crate) fn core(self) -> &'a Replica<'a> {
         self.driver.core()
     }
 

@@ -33,7 +33,7 @@ use electrode_vr::{OpNumber, Status};
 use crate::checks::{Rule, Violation};
 use crate::history::Call;
 use crate::linearizability::{self, NotLinearizable};
-use crate::machine::OpKey;
+use crate::machine::{OpKey, WithLedger};
 use crate::nic::Programs;
 use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
@@ -724,7 +724,7 @@ fn judge(world: &World) -> Result<(), Violation> {
             ));
         }
         for key in &world.known.acknowledged {
-            if !process.core().machine().has(*key) {
+            if !process.core().ledger().has(*key) {
                 return Err(broken(
                     KEPT,
                     format!("op {key:?} isn't in the state of replica {node}"),

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use electrode_vr::Status;
 
+use crate::machine::WithLedger;
 use crate::nic::Programs;
 use crate::plan::{Acceleration, MS, Plan};
 use crate::world::World;
@@ -217,7 +218,7 @@ fn nothing_lost_and_works(world: &mut World) {
         let process = world.process(node).expect("it is up");
         for key in &known {
             assert!(
-                process.core().machine().has(*key),
+                process.core().ledger().has(*key),
                 "{key:?} at replica {node}"
             );
         }

@@ -9,14 +9,14 @@ use std::rc::Rc;
 
 use electrode_driver::Front;
 use electrode_store::Kv;
-use electrode_vr::StateMachine;
+use electrode_vr::CoreMachine;
 
 use crate::nic::Programs;
 use crate::plan::{Acceleration, Plan};
 use crate::run::{Failure, Report, run, run_traced};
 
 /// The store of one process.
-pub type Store = Rc<RefCell<dyn StateMachine<Snapshot = Kv>>>;
+pub type Store = Rc<RefCell<dyn CoreMachine<Snapshot = Kv>>>;
 
 /// A replica's process that starts.
 #[derive(Clone, Copy, Debug)]

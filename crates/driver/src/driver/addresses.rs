@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 
 use electrode_fastpath::abi::peers;
-use electrode_vr::StateMachine;
 
 use super::{Driver, MS};
 use crate::System;
@@ -13,13 +12,13 @@ use crate::System;
 /// validated.
 const OUTSIDERS_EVERY: u64 = 100 * MS;
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// The configuration's names resolve to these addresses now.
     pub fn configure(&mut self, addresses: &[SocketAddr]) {
         self.door.configure(addresses);
     }
 
-    pub(super) fn look_at_addresses<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn look_at_addresses<Y: System>(&mut self, system: &mut Y) {
         if self.door.has_choices() {
             let works = self.core.is_in_working_group();
             if self.door.choose_addresses(self.now, works) {

@@ -5,7 +5,7 @@
 //! after a time-out, and the kernel answers again in vain. So a backup compares how many Prepares
 //! its kernel stored with how many came again. If it is most of them, user space answers instead.
 
-use electrode_vr::{OpNumber, StateMachine, Time};
+use electrode_vr::{OpNumber, Time};
 
 use super::{Armed, Driver, MS};
 use crate::System;
@@ -138,9 +138,9 @@ impl Answers {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Checks whether the primary gets the kernel's answers.
-    pub(super) fn look_at_answers<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn look_at_answers<Y: System>(&mut self, system: &mut Y) {
         if self.now < self.answers.next_look || self.armed != Some(Armed::Backup) {
             return;
         }
@@ -162,7 +162,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// No Prepare is repeated for a lost receipt, since the disks commit it. So each policy names the last one that arrived.
-    pub(super) fn look_at_receipts<Y: System<S>>(&mut self, system: &mut Y, received: OpNumber) {
+    pub(super) fn look_at_receipts<Y: System>(&mut self, system: &mut Y, received: OpNumber) {
         let answers = &mut self.answers;
         let before = std::mem::replace(&mut answers.receipts, (received, self.counts.stored));
         if answers
@@ -190,7 +190,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// The kernel's answers were seen to arrive, or to be lost.
-    fn act_on<Y: System<S>>(&mut self, system: &mut Y, judged: Option<bool>) {
+    fn act_on<Y: System>(&mut self, system: &mut Y, judged: Option<bool>) {
         let answers = &mut self.answers;
         match judged {
             Some(false) => {
@@ -208,7 +208,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    fn set_answering<Y: System<S>>(&mut self, system: &mut Y, answers: bool) {
+    fn set_answering<Y: System>(&mut self, system: &mut Y, answers: bool) {
         if let Some(host) = system.host() {
             host.set_answering(answers);
         }

@@ -4,7 +4,7 @@
 //! gives no notice, and backups that get only copies then hear nothing any more. So the primary
 //! compares how many copies it asked for with how many the program made.
 
-use electrode_vr::{ReplicaId, StateMachine, Time};
+use electrode_vr::{ReplicaId, Time};
 
 use super::{Driver, MS};
 use crate::System;
@@ -97,9 +97,9 @@ impl Copies {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Checks whether the kernel made its copies.
-    pub(super) fn look_at_copies<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn look_at_copies<Y: System>(&mut self, system: &mut Y) {
         if self.now < self.copies.next_look || !kept(Rule::BypassNoticed) {
             return;
         }
@@ -137,7 +137,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// The backup that gets the packets that the kernel copies. Backups that need a plain message are
     /// in `plain` then.
-    pub(super) fn carrier<Y: System<S>>(
+    pub(super) fn carrier<Y: System>(
         &mut self,
         system: &mut Y,
         packets: Packets,

@@ -5,9 +5,7 @@ use electrode_fastpath::abi::delegation::{Admitted, Grant, READ_WORDS, REPLY_WOR
 use electrode_fastpath::host::Progress;
 use electrode_parts::SMALL;
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{
-    FastPathEvent, Input, Note, OpNumber, Payload, ReplicaId, Reply, StateMachine, Time,
-};
+use electrode_vr::{FastPathEvent, Input, Note, OpNumber, Payload, ReplicaId, Reply, Time};
 use electrode_wire::{ENTRY_HEADER_BYTES, HEADER_BYTES, Question, ReplyRef};
 
 use super::admitted::{AdmittedClients, Losses};
@@ -38,7 +36,7 @@ pub(super) struct Delegating {
     version: (u64, (u64, OpNumber)),
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Whether the kernel answers no client at present, since its replies didn't arrive.
     #[must_use]
     pub fn replies_are_lost(&self) -> bool {
@@ -51,7 +49,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core a request that the kernel could have answered, and admits its client.
-    pub(super) fn take_from<Y: System<S>>(
+    pub(super) fn take_from<Y: System>(
         &mut self,
         system: &mut Y,
         candidate: Candidate,
@@ -95,7 +93,7 @@ impl<S: StateMachine> Driver<S> {
         taken
     }
 
-    fn note_retry<Y: System<S>>(&mut self, system: &mut Y) {
+    fn note_retry<Y: System>(&mut self, system: &mut Y) {
         let answered = system.answered().unwrap_or_default();
         if self.delegation.losses.retried(answered, self.now) {
             let text = "clients don't receive the kernel's replies, so user space answers them for a while";
@@ -104,7 +102,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Caches the result of a read that the core has answered at once, and so by its lease.
-    pub(super) fn cache_if_wanted<Y: System<S>>(
+    pub(super) fn cache_if_wanted<Y: System>(
         &mut self,
         system: &mut Y,
         question: Question,
@@ -137,12 +135,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Opens a delegation if the kernel has anything to do. The thread wants to sleep until `until`;
     /// returns until when it may.
-    pub(super) fn delegate<Y: System<S>>(
-        &mut self,
-        system: &mut Y,
-        now: Time,
-        until: Time,
-    ) -> Time {
+    pub(super) fn delegate<Y: System>(&mut self, system: &mut Y, now: Time, until: Time) -> Time {
         let delegation = &self.delegation;
         let unwanted = delegation.admitted.is_empty() || self.replies_are_lost();
         if unwanted || delegation.open.is_some() || self.armed != Some(Armed::Primary) {
@@ -194,7 +187,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// The backup to which the kernel can address a Prepare, if its copies reach all the others.
-    fn carrier_for_kernel<Y: System<S>>(&mut self, system: &mut Y) -> Option<ReplicaId> {
+    fn carrier_for_kernel<Y: System>(&mut self, system: &mut Y) -> Option<ReplicaId> {
         let copies =
             self.copies.by_kernel() && !self.copies.on_trial() && self.door.paths_are_full();
         if !copies
@@ -213,7 +206,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Ends the delegation, if one is open, and gives the core the ops that the kernel ordered (R12).
-    pub(super) fn recall<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub(super) fn recall<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let Some((base, since)) = self.delegation.open.take() else {
             return Ok(());
         };
@@ -257,7 +250,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core those of these ops that it lacks, as far as the ring has them ready.
-    fn adopt<Y: System<S>>(
+    fn adopt<Y: System>(
         &mut self,
         system: &mut Y,
         (base, since): (OpNumber, Time),

@@ -7,7 +7,7 @@ use electrode_vr::message::Commit;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
     Effect, Epoch, FastPathCommand, FastPathEvent, Input, LogEnd, MarkerWrite, Message, Note,
-    OpNumber, Prepare, Promise, Reply, SavedState, StateMachine, View, Write,
+    OpNumber, Prepare, Promise, Reply, SavedState, View, Write,
 };
 use electrode_wire::{
     ClientKeys, ENTRY_HEADER_BYTES, FLAG_BROADCAST, HEADER_BYTES, Keys, Question,
@@ -17,9 +17,9 @@ use super::{Armed, Driver};
 use crate::clients::Known;
 use crate::{Happened, NOWHERE, ReplyTo, Stopped, System, Wait, Waiting};
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Carries out one effect.
-    pub(super) fn execute<Y: System<S>>(
+    pub(super) fn execute<Y: System>(
         &mut self,
         system: &mut Y,
         effect: Effect,
@@ -105,7 +105,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Gives the core a fast path that has arrived since the last turn. Group, members and keys may
     /// have changed while it was loading. The gate is open, so the core's view is durable.
-    pub(super) fn adopt_fast_path<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub(super) fn adopt_fast_path<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         if self.core.has_fast_path() {
             return Ok(());
         }
@@ -121,7 +121,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// From now on these are the group's keys. There were or are two of them while the group goes over
     /// from one key to the next.
-    pub fn set_keys<Y: System<S>>(&mut self, system: &mut Y, keys: Keys) {
+    pub fn set_keys<Y: System>(&mut self, system: &mut Y, keys: Keys) {
         self.door.set_keys(keys);
         let keys = self.door.signing_keys();
         if let Some(host) = system.host() {
@@ -132,7 +132,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// A peer encrypts, and now this replica does too.
-    pub(super) fn begin_to_encrypt<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn begin_to_encrypt<Y: System>(&mut self, system: &mut Y) {
         self.delegation.admitted.revoke_all();
         self.set_keys(system, self.door.keys());
         let text = "another replica encrypts, so this one does too. It takes cleartext until it starts with \
@@ -152,7 +152,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// The kernel's part is fenced, and the next promise comes right after this.
-    fn set_members<Y: System<S>>(&mut self, system: &mut Y, epoch: &Arc<Epoch>) {
+    fn set_members<Y: System>(&mut self, system: &mut Y, epoch: &Arc<Epoch>) {
         self.door.set_members(epoch);
         self.give_addresses();
         if let Some(host) = system.host() {
@@ -162,7 +162,7 @@ impl<S: StateMachine> Driver<S> {
         system.remember(epoch);
     }
 
-    fn persist<Y: System<S>>(&mut self, system: &mut Y, promise: Promise) -> Result<(), Y::Error> {
+    fn persist<Y: System>(&mut self, system: &mut Y, promise: Promise) -> Result<(), Y::Error> {
         // The disk takes milliseconds, and messages that are due already needn't wait for it.
         system.flush(&mut self.door);
         system.store(promise)?;
@@ -172,7 +172,7 @@ impl<S: StateMachine> Driver<S> {
         self.close_gate(system, Some(promise))
     }
 
-    fn broadcast<Y: System<S>>(&mut self, system: &mut Y, message: &Message) {
+    fn broadcast<Y: System>(&mut self, system: &mut Y, message: &Message) {
         let (commit, bytes) = match message {
             Message::Prepare(prepare) => (
                 Some(prepare.commit),
@@ -229,13 +229,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    fn reply<Y: System<S>>(
-        &mut self,
-        system: &mut Y,
-        question: Question,
-        view: View,
-        reply: &Reply,
-    ) {
+    fn reply<Y: System>(&mut self, system: &mut Y, question: Question, view: View, reply: &Reply) {
         // A client whose address isn't known, or not any more, asks again.
         let caller = (question.client, question.token);
         if let Some(Known {
@@ -264,7 +258,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    fn arm<Y: System<S>>(&mut self, system: &mut Y, view: View, primary: bool, last_op: OpNumber) {
+    fn arm<Y: System>(&mut self, system: &mut Y, view: View, primary: bool, last_op: OpNumber) {
         self.armed = Some(if primary {
             Armed::Primary
         } else {
@@ -282,7 +276,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    fn open_slot<Y: System<S>>(&mut self, system: &mut Y, op: OpNumber, commit: OpNumber) {
+    fn open_slot<Y: System>(&mut self, system: &mut Y, op: OpNumber, commit: OpNumber) {
         // The slots up to the commit number are free, and this op may need one of them.
         self.commit = self.commit.max(commit);
         self.read_slots(system);
@@ -295,14 +289,14 @@ impl<S: StateMachine> Driver<S> {
     /// Fences the kernel's part, and gives the core everything that it accepted before the answer.
     /// An empty ring isn't a drained one: a program on another CPU may have accepted an op whose
     /// record isn't submitted yet.
-    fn fence<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    fn fence<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let last_op = self.fence_and_drain(system)?;
         self.give(system, Input::FastPath(FastPathEvent::Fenced { last_op }));
         Ok(())
     }
 
     /// Returns the last op that the kernel accepted.
-    pub(super) fn fence_and_drain<Y: System<S>>(
+    pub(super) fn fence_and_drain<Y: System>(
         &mut self,
         system: &mut Y,
     ) -> Result<OpNumber, Y::Error> {
@@ -332,7 +326,7 @@ impl<S: StateMachine> Driver<S> {
         Ok(last_op)
     }
 
-    fn claim<Y: System<S>>(
+    fn claim<Y: System>(
         &mut self,
         system: &mut Y,
         after: OpNumber,

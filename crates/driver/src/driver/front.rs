@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 
 use electrode_vr::{
-    ClientId, Conflicts, Epoch, Leased, OpNumber, Payload, QuotaClass, ReadCounts, Reply,
-    StateMachine, Status, Time, Token, View,
+    ClientId, Conflicts, Epoch, Leased, OpNumber, Payload, QuotaClass, ReadCounts, Reply, Status,
+    Time, Token, View,
 };
 use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
@@ -107,9 +107,9 @@ impl Exchange {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Polls the front, and takes a turn for its requests. Call it after each [`Driver::turn`].
-    pub fn serve<Y: System<S>>(
+    pub fn serve<Y: System>(
         &mut self,
         system: &mut Y,
         front: &mut dyn Front,

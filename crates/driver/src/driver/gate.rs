@@ -10,7 +10,7 @@
 use std::mem;
 
 use electrode_vr::message::{PreVote, PreVoteOk};
-use electrode_vr::{Message, Promise, StateMachine, Time};
+use electrode_vr::{Message, Promise, Time};
 
 use super::{Driver, MS, Ready};
 use crate::{Happened, Received, System};
@@ -32,9 +32,9 @@ pub struct Gate {
     pub since: Time,
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Closes the gate, unless the write that it waits for is durable already.
-    pub(super) fn close_gate<Y: System<S>>(
+    pub(super) fn close_gate<Y: System>(
         &mut self,
         system: &mut Y,
         promise: Option<Promise>,
@@ -47,7 +47,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Opens the gate if the write that it waits for is durable. Returns whether it is open.
-    fn try_gate<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
+    fn try_gate<Y: System>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
         let Some(gate) = self.gate else {
             return Ok(true);
         };
@@ -70,7 +70,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Takes a turn while the gate was closed. Returns true when it is open now, and the waiting
     /// effects have taken place.
-    pub(super) fn pass_gate<Y: System<S>>(
+    pub(super) fn pass_gate<Y: System>(
         &mut self,
         system: &mut Y,
         ready: Ready,
@@ -99,7 +99,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Keeps a datagram that came while the gate is closed, within bounds.
-    pub(super) fn hold<Y: System<S>>(&mut self, system: &mut Y, gate: Gate, received: Received) {
+    pub(super) fn hold<Y: System>(&mut self, system: &mut Y, gate: Gate, received: Received) {
         // With this support the others write their promises now, and not after this one.
         if let Received::Message {
             from,
@@ -124,7 +124,7 @@ impl<S: StateMachine> Driver<S> {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// The gate, while it is closed. Until its write is on disk no message leaves, except answers
     /// about status and to pre-votes, and the core gets no input.
     #[must_use]

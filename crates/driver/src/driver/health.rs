@@ -1,7 +1,7 @@
 //! The one predicate that says whether a replica serves (protocol.md, rule 45). Status, `/readyz`, `wait-normal`, ROLE,
 //! Sentinel and reads after READONLY follow it. Readiness also requires that nothing is stalled (rule 47).
 
-use electrode_vr::{StateMachine, Status};
+use electrode_vr::Status;
 
 use super::Driver;
 
@@ -34,7 +34,7 @@ impl Health {
     }
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Whether its disk keeps it from acknowledging. `disk_is_full`: the log waits for room.
     #[must_use]
     pub fn disk_is_stalled(&self, disk_is_full: bool) -> bool {

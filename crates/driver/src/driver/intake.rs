@@ -4,7 +4,7 @@ use std::mem;
 
 use electrode_fastpath::host::Heard;
 use electrode_vr::message::Syncing;
-use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, ReplicaId, StateMachine};
+use electrode_vr::{Durability, FastPathEvent, Input, Message, Prepare, ReplicaId};
 
 use super::{Armed, Driver};
 use crate::{Happened, Received, System};
@@ -12,10 +12,10 @@ use crate::{Happened, Received, System};
 /// Records taken from the ring before the socket gets its turn.
 const RECORDS: usize = 1024;
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Gives the core the Prepares that the kernel stored; true when there may be more than one
     /// round's worth.
-    pub(super) fn drain_ring<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
+    pub(super) fn drain_ring<Y: System>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
         let begun = self.now;
         for _ in 0..RECORDS {
             // Behind a closed gate the kernel's part is fenced, and its ring drained.
@@ -36,7 +36,7 @@ impl<S: StateMachine> Driver<S> {
         Ok(system.host().is_some())
     }
 
-    pub(super) fn take_stored<Y: System<S>>(
+    pub(super) fn take_stored<Y: System>(
         &mut self,
         system: &mut Y,
     ) -> Result<Option<Prepare>, Y::Error> {
@@ -53,7 +53,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Gives the core the ring's records, and nothing else. Returns whether there were any. Their
     /// effects wait for their turn.
-    pub(super) fn give_stored<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
+    pub(super) fn give_stored<Y: System>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
         let mut any = false;
         while let Some(prepare) = self.take_stored(system)? {
             any = true;
@@ -63,7 +63,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Tells the core on which streams bytes are arriving.
-    pub(super) fn give_arriving<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn give_arriving<Y: System>(&mut self, system: &mut Y) {
         while let Some((source, what)) = system.take_arriving() {
             let mut members = (0..).zip(self.door.addresses());
             if let Some((from, _)) = members.find(|(_, address)| **address == source) {
@@ -73,7 +73,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core the batch that was received last.
-    pub(super) fn take_datagrams<Y: System<S>>(
+    pub(super) fn take_datagrams<Y: System>(
         &mut self,
         system: &mut Y,
         received: usize,
@@ -115,7 +115,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core an admitted datagram, or holds it while the gate is closed.
-    pub(super) fn take<Y: System<S>>(
+    pub(super) fn take<Y: System>(
         &mut self,
         system: &mut Y,
         received: Received,
@@ -171,7 +171,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Tells the core how much of the log is on disk now. Ends this replica if the log can't be
     /// written any more.
-    pub(super) fn take_persisted<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub(super) fn take_persisted<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         if let Some((view, op)) = system.persisted()? {
             self.step(system, Input::Persisted { view, op })?;
         }
@@ -179,7 +179,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Tells the core when the disk of the log begins or ends to hang, and the disk what it needs of the core.
-    pub(super) fn look_at_disk<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub(super) fn look_at_disk<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let hangs = system.disk_hangs(self.now);
         if hangs != self.disk_hangs && self.gate.is_none() {
             self.disk_hangs = hangs;
@@ -208,10 +208,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Tells the core when the file of its outvoted state is durable.
-    pub(super) fn look_at_outvoted<Y: System<S>>(
-        &mut self,
-        system: &mut Y,
-    ) -> Result<(), Y::Error> {
+    pub(super) fn look_at_outvoted<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         if self.saves_outvoted && self.gate.is_none() && system.outvoted_saved() {
             self.saves_outvoted = false;
             self.step(system, Input::OutvotedSaved)?;
@@ -220,7 +217,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Gives the core the new acks in the quorum slots; true when there were any.
-    pub(super) fn give_acks<Y: System<S>>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
+    pub(super) fn give_acks<Y: System>(&mut self, system: &mut Y) -> Result<bool, Y::Error> {
         if self.armed != Some(Armed::Primary) {
             return Ok(false);
         }
@@ -248,7 +245,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Collects new acks, and lets go of slots whose ops are committed.
-    pub(super) fn read_slots<Y: System<S>>(&mut self, system: &mut Y) {
+    pub(super) fn read_slots<Y: System>(&mut self, system: &mut Y) {
         if let Some(host) = system.host() {
             host.acks(self.commit, &mut self.slots);
         }
@@ -256,7 +253,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Tells the core which backups the kernel heard (R9): signs of life and progress of backups
     /// whose acknowledgements it dropped.
-    pub(super) fn give_heard<Y: System<S>>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+    pub(super) fn give_heard<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let Some(host) = system.host() else {
             return Ok(());
         };

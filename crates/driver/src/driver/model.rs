@@ -4,12 +4,12 @@
 
 use std::hash::{Hash, Hasher};
 
-use electrode_vr::{Nonce, OpNumber, Replica, StateMachine, Time};
+use electrode_vr::{Nonce, OpNumber, Time};
 
 use super::copies::Copies;
 use super::{Armed, Counts, Driver, HEARD};
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Forgets when things happened, and how often, in the core
     /// ([`Replica::forget_time`](electrode_vr::Replica::forget_time)) and around it. Returns the
     /// present time.
@@ -47,10 +47,7 @@ impl<S: StateMachine> Driver<S> {
 
 /// Hashes the state that there is between two turns when time is forgotten. No effect is waiting
 /// then.
-impl<S: StateMachine> Hash for Driver<S>
-where
-    Replica<S>: Hash,
-{
+impl Hash for Driver<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.core, self.armed, self.commit).hash(state);
         (&self.slots, self.ring_left).hash(state);

@@ -1,8 +1,8 @@
 //! Decides, before the thread sleeps, until when it may, and whether the kernel's part has work for
 //! it already.
 
+use electrode_vr::Time;
 use electrode_vr::message::Syncing;
-use electrode_vr::{StateMachine, Time};
 
 use super::{Armed, Driver, MS};
 use crate::System;
@@ -24,10 +24,10 @@ pub enum Rest {
     Until(Option<Time>),
 }
 
-impl<S: StateMachine> Driver<S> {
+impl Driver<'_> {
     /// Prepares to sleep. Unless it is [`Rest::Again`], ask the system, and then tell the driver
     /// that it [`woke`](Driver::woke).
-    pub fn rest<Y: System<S>>(&mut self, system: &mut Y, now: Time) -> Rest {
+    pub fn rest<Y: System>(&mut self, system: &mut Y, now: Time) -> Rest {
         if !self.front.replies.is_empty() {
             return Rest::Restless;
         }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// The system returned from the sleep that [`Driver::rest`] prepared.
-    pub fn woke<Y: System<S>>(&mut self, system: &mut Y) {
+    pub fn woke<Y: System>(&mut self, system: &mut Y) {
         if let Some(host) = system.host().filter(|_| !self.busy_poll) {
             host.after_sleep();
         }

@@ -37,7 +37,7 @@ fn prepare(op: u64) -> Prepare {
     }
 }
 
-fn turn(driver: &mut Driver<electrode_store::Null>, paper: &mut Paper) -> Result<(), Stopped> {
+fn turn(driver: &mut Driver<'_>, paper: &mut Paper) -> Result<(), Stopped> {
     driver.turn(
         paper,
         Ready {

@@ -4,8 +4,8 @@ use electrode_driver::Local;
 use electrode_store::batch::{Marks, marks_of};
 use electrode_store::{Kv, level};
 use electrode_vr::{
-    ClientId, Conflicts, Context, Epoch, GroupId, Leased, OpNumber, Reply, StateMachine, Time,
-    UnixTime, View,
+    ClientId, Conflicts, Context, CoreMachine as _, Epoch, GroupId, Leased, OpNumber, Reply,
+    StateMachine, Time, UnixTime, View,
 };
 use electrode_wire::{Envelope, Question};
 

@@ -7,9 +7,7 @@ use electrode_driver::Storage as _;
 use electrode_driver::{Counts, Driver};
 use electrode_status::report;
 use electrode_vr::message::Syncing;
-use electrode_vr::{
-    Digest, GroupId, Member, Nonce, Role, Snapshot, Standing, StateMachine, Status, View,
-};
+use electrode_vr::{Digest, GroupId, Member, Nonce, Role, Snapshot, Standing, Status, View};
 use electrode_wire::admission::Refusal;
 use electrode_wire::{Key, Keys, Packet, encode};
 
@@ -25,7 +23,7 @@ use crate::{DivergenceReport, DriverReport, PeerReport, StatusReport};
 const PER_SECOND: u32 = 200;
 
 impl Linux {
-    fn commit_rule<S: StateMachine>(&self, driver: &Driver<S>) -> &'static str {
+    fn commit_rule(&self, driver: &Driver<'_>) -> &'static str {
         match driver.core().syncing() {
             _ if self.journal.is_none() => "memory",
             Syncing::BeforeReply => "disks",
@@ -35,9 +33,9 @@ impl Linux {
     }
 
     /// The answer to a status request, unless there were too many.
-    pub(super) fn status_answer<S: StateMachine>(
+    pub(super) fn status_answer(
         &mut self,
-        driver: &Driver<S>,
+        driver: &Driver<'_>,
         nonce: Nonce,
     ) -> Result<Vec<u8>, Refusal> {
         let (began, answered) = &mut self.status;
@@ -59,7 +57,7 @@ impl Linux {
     }
 
     /// The line for `systemctl status`: the replica's status, and the reason if it isn't well.
-    pub(crate) fn line<S: StateMachine>(&self, driver: &Driver<S>) -> String {
+    pub(crate) fn line(&self, driver: &Driver<'_>) -> String {
         let core = driver.core().snapshot();
         // The words of `Note::Entered`.
         let status = match core.status {
@@ -75,7 +73,7 @@ impl Linux {
     }
 
     /// The whole report.
-    pub(crate) fn report<S: StateMachine>(&self, driver: &Driver<S>) -> StatusReport {
+    pub(crate) fn report(&self, driver: &Driver<'_>) -> StatusReport {
         let (core, door, now) = (driver.core().snapshot(), driver.door(), driver.now());
         let own = door.index();
         let status = name(&core);
@@ -215,11 +213,7 @@ impl Linux {
         })
     }
 
-    fn reason<S: StateMachine>(
-        &self,
-        driver: &Driver<S>,
-        of_core: Option<String>,
-    ) -> Option<String> {
+    fn reason(&self, driver: &Driver<'_>, of_core: Option<String>) -> Option<String> {
         let behind = || driver.core().is_catching_up().then(|| "catching up".into());
         let attaches = || {
             self.fast_path
@@ -237,7 +231,7 @@ impl Linux {
     }
 
     /// The reason for this replica's silence, if it is the disk.
-    fn waits_for_disk<S: StateMachine>(&self, driver: &Driver<S>) -> Option<String> {
+    fn waits_for_disk(&self, driver: &Driver<'_>) -> Option<String> {
         let gate = driver.gate()?;
         if let Some(trouble) = self.keeper.trouble() {
             return Some(trouble);

@@ -3,7 +3,9 @@
 mod mistakes;
 mod patches;
 
-use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
+use electrode_vr::{
+    ClientId, Context, CoreMachine as _, OpNumber, Pieces as _, StateMachine as _, UnixTime,
+};
 
 use super::*;
 use crate::answer::{Answer, Answers};

@@ -1,7 +1,8 @@
 //! The state machine of the key-value store.
 
 use electrode_vr::{
-    ClientId, Context, Credit, Payload, RestoreError, StateMachine, StoredSettings,
+    ClientId, Context, CoreMachine, Credit, OpClass, Payload, RestoreError, StateMachine, Step,
+    StoredSettings,
 };
 
 use super::cost;
@@ -59,6 +60,7 @@ impl Drop for Kv {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for Kv {
     type Snapshot = Kv;
 
@@ -73,7 +75,9 @@ impl StateMachine for Kv {
                 level::SETTINGS.. => self.apply_cluster(context, body),
                 _ => KvResult::BadOperation.encode(),
             },
-            Some((header, body)) if context.level >= level::BATCHES && !self.is_admin(op) => {
+            Some((header, body))
+                if context.level >= level::BATCHES && !self.classify(op).is_admin =>
+            {
                 self.apply_batch(context, header, body)
             }
             _ => self.apply_op(context, op),
@@ -87,51 +91,6 @@ impl StateMachine for Kv {
         result
     }
 
-    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
-        self.space.op = SharedOp::of(op);
-        let result = self.apply(context, op);
-        self.space.op = SharedOp::default();
-        result
-    }
-
-    fn is_urgent(&self, op: &[u8]) -> bool {
-        batch::marks_of(op).contains(Marks::URGENT)
-    }
-
-    /// Puts, as many as are sure to start below the quota.
-    fn credit(&self, op_bytes: usize) -> Credit {
-        /// The second byte of an op: the place of [`KvOp::Put`] among the variants.
-        const PUT: u8 = 1;
-        /// A key takes fewer bytes than this in the store, besides those of its op.
-        const OVERHEAD: u64 = 64;
-        /// The same for its footprint, besides twice those of its op.
-        const FOOTPRINT: u64 = 320;
-        let puts = |quota: Quota| {
-            let by_bytes =
-                quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
-            let room = quota.footprint.saturating_sub(self.footprint());
-            let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
-            let may_redirect = self.space.table().is_some_and(|it| !it.serves_all());
-            if quota.is_disk_full || self.space.is_following || may_redirect {
-                0
-            } else {
-                by_bytes.min(by_memory)
-            }
-        };
-        Credit {
-            ops: match op_bytes {
-                ..=MAX_KEY_BYTES => puts(self.quota.unwrap_or(Quota::of(u64::MAX))),
-                _ => 0,
-            },
-            mask: 0xffff,
-            pattern: u16::from_le_bytes([SINGLE, PUT]).into(),
-        }
-    }
-
-    fn is_admin(&self, op: &[u8]) -> bool {
-        batch::marks_of(op).contains(Marks::ADMIN)
-    }
-
     /// Settings, users and the steps of a slot move; and of native clients a sequence's INCRBY, and a lock's writes, which
     /// ask for its fencing token by WATCH.
     fn needs_disk(&self, op: &[u8]) -> bool {
@@ -142,14 +101,6 @@ impl StateMachine for Kv {
                     && matches!(Operation::decode(op), Some(Operation::Pipeline(pipeline)) if pipeline.commands().any(|words| matches!(words[0], b"watch" | b"incrby")))
             }
         }
-    }
-
-    fn adaptive_from_level(&self) -> u32 {
-        level::FINGERPRINTS
-    }
-
-    fn stored_settings(&self) -> Option<StoredSettings> {
-        self.settings.map(|settings| settings.for_core)
     }
 
     fn is_cacheable(&self, op: &[u8]) -> bool {
@@ -211,6 +162,48 @@ impl StateMachine for Kv {
         self.read_at(0, op)
     }
 
+    fn snapshot(&self) -> Kv {
+        self.clone()
+    }
+
+    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
+        if snapshot.is_cut_off() {
+            return Err(RestoreError("the last entry is cut off".into()));
+        }
+        let mut snapshot = self.make_way_for(snapshot);
+        snapshot.space.end_loading();
+        (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
+        (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
+        snapshot.follow_settings();
+        snapshot.uses = std::mem::take(&mut self.uses);
+        snapshot.stopwatch = std::mem::take(&mut self.stopwatch);
+        snapshot.watched = std::mem::take(&mut self.watched);
+        snapshot.created = Created::since(snapshot.space.changes());
+        snapshot.history = History::since(snapshot.space.changes());
+        *self = snapshot;
+        if self.watched.wanted.notices {
+            self.watched.events.push(Event::Missed);
+        }
+        Ok(())
+    }
+
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Kv>> {
+        Some(self)
+    }
+
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Kv>> {
+        Some(self)
+    }
+}
+
+impl CoreMachine for Kv {
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.space.op = SharedOp::of(op);
+        let result = self.apply(context, op);
+        self.space.op = SharedOp::default();
+        result
+    }
+
     /// The time of a read is that of the last op. So a key that has expired since may still be
     /// there for it, but not for a pipeline: that is answered by
     /// [`PipelineResult::Overdue`](crate::pipeline::PipelineResult::Overdue).
@@ -247,33 +240,78 @@ impl StateMachine for Kv {
         }
     }
 
-    fn snapshot(&self) -> Kv {
-        self.clone()
+    fn classify(&self, op: &[u8]) -> OpClass {
+        let marks = batch::marks_of(op);
+        OpClass {
+            is_urgent: marks.contains(Marks::URGENT),
+            is_admin: marks.contains(Marks::ADMIN),
+        }
+    }
+
+    fn needs_resolving(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn resolve(&mut self, _: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
+        Some(vec![op.to_vec()])
+    }
+
+    fn resolve_after(&mut self, _: &[Step<'_>], _: &Context, _: &[u8]) -> Option<Vec<Vec<u8>>> {
+        None
+    }
+
+    fn is_ready(&mut self, _: &Context, _: &[u8]) -> bool {
+        true
+    }
+
+    fn should_yield(&self) -> bool {
+        false
+    }
+
+    fn adaptive_from_level(&self) -> u32 {
+        level::FINGERPRINTS
+    }
+
+    /// Puts, as many as are sure to start below the quota.
+    fn credit(&self, op_bytes: usize) -> Credit {
+        /// The second byte of an op: the place of [`KvOp::Put`] among the variants.
+        const PUT: u8 = 1;
+        /// A key takes fewer bytes than this in the store, besides those of its op.
+        const OVERHEAD: u64 = 64;
+        /// The same for its footprint, besides twice those of its op.
+        const FOOTPRINT: u64 = 320;
+        let puts = |quota: Quota| {
+            let by_bytes =
+                quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
+            let room = quota.footprint.saturating_sub(self.footprint());
+            let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
+            let may_redirect = self.space.table().is_some_and(|it| !it.serves_all());
+            if quota.is_disk_full || self.space.is_following || may_redirect {
+                0
+            } else {
+                by_bytes.min(by_memory)
+            }
+        };
+        Credit {
+            ops: match op_bytes {
+                ..=MAX_KEY_BYTES => puts(self.quota.unwrap_or(Quota::of(u64::MAX))),
+                _ => 0,
+            },
+            mask: 0xffff,
+            pattern: u16::from_le_bytes([SINGLE, PUT]).into(),
+        }
+    }
+
+    fn stored_settings(&self) -> Option<StoredSettings> {
+        self.settings.map(|settings| settings.for_core)
+    }
+
+    fn empty_snapshot(&self) -> Kv {
+        Kv::default()
     }
 
     fn migrate_snapshot(&self, bytes: &[u8]) -> Result<Kv, RestoreError> {
         Kv::from_format_1(bytes)
-    }
-
-    fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
-        if snapshot.is_cut_off() {
-            return Err(RestoreError("the last entry is cut off".into()));
-        }
-        let mut snapshot = self.make_way_for(snapshot);
-        snapshot.space.end_loading();
-        (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
-        (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
-        snapshot.follow_settings();
-        snapshot.uses = std::mem::take(&mut self.uses);
-        snapshot.stopwatch = std::mem::take(&mut self.stopwatch);
-        snapshot.watched = std::mem::take(&mut self.watched);
-        snapshot.created = Created::since(snapshot.space.changes());
-        snapshot.history = History::since(snapshot.space.changes());
-        *self = snapshot;
-        if self.watched.wanted.notices {
-            self.watched.events.push(Event::Missed);
-        }
-        Ok(())
     }
 }
 

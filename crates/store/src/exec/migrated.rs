@@ -83,7 +83,9 @@ impl Kv {
 
 #[cfg(test)]
 mod tests {
-    use electrode_vr::{ClientId, Context, OpNumber, Pieces, StateMachine, UnixTime};
+    use electrode_vr::{
+        ClientId, Context, CoreMachine as _, OpNumber, Pieces, StateMachine, UnixTime,
+    };
 
     use super::*;
     use crate::kv::KvTxn;

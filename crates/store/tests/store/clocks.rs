@@ -2,7 +2,7 @@
 
 use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
 use electrode_store::{Kv, KvOp, KvResult};
-use electrode_vr::{ClientId, Context, OpNumber, Pieces, StateMachine, UnixTime};
+use electrode_vr::{ClientId, Context, CoreMachine as _, OpNumber, Pieces, StateMachine, UnixTime};
 
 use crate::support::line;
 

@@ -4,7 +4,9 @@ use electrode_store::answer::Answer;
 use electrode_store::batch::{Commands, Header, Kind, Marks, Outcome, Results, Unit};
 use electrode_store::follow::{MOVED, NOT_EMPTY, READ_ONLY, refusal};
 use electrode_store::{Kv, KvOp, KvResult, KvTxn, level, op_before};
-use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine, UnixTime};
+use electrode_vr::{
+    ClientId, Context, CoreMachine as _, OpNumber, Pieces as _, StateMachine, UnixTime,
+};
 
 use crate::support::Store;
 

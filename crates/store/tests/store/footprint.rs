@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::{Defragmentation, Kv, Spool, level, settings};
 use electrode_test_commands::{Workload, all_shapes};
-use electrode_vr::{ClientId, Context, OpNumber, Pieces as _, StateMachine as _, UnixTime};
+use electrode_vr::{
+    ClientId, Context, CoreMachine as _, OpNumber, Pieces as _, StateMachine as _, UnixTime,
+};
 
 use crate::support::{Reply, Store};
 

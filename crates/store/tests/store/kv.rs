@@ -703,7 +703,7 @@ fn reads_answer_as_execution_does_and_writes_are_no_reads() {
 
 #[test]
 fn every_put_within_the_credit_is_stored_and_no_other_op_has_its_pattern() {
-    use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
+    use electrode_vr::{ClientId, Context, CoreMachine as _, OpNumber, StateMachine, UnixTime};
     let context = Context::new(OpNumber(1), ClientId(1), UnixTime(1));
     let mut store = Kv::with_quota(100_000);
     let fits = |store: &Kv, op: &[u8]| {

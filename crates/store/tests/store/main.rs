@@ -1,5 +1,6 @@
 //! The key-value store as Redis's clients see it, and its snapshots.
 
+mod any_machine;
 mod changes;
 mod clocks;
 mod commands;

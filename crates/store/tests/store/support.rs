@@ -3,7 +3,7 @@
 use electrode_store::Kv;
 use electrode_store::answer::{Answer, format_double};
 use electrode_store::pipeline::{Asker, Pipeline, PipelineResult};
-use electrode_vr::{ClientId, Context, OpNumber, StateMachine, UnixTime};
+use electrode_vr::{ClientId, Context, CoreMachine as _, OpNumber, StateMachine, UnixTime};
 
 /// The level of operations at which all commands are known.
 const LEVEL: u32 = electrode_store::level::LATEST;

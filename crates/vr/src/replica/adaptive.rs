@@ -16,7 +16,6 @@ use crate::epoch::GroupReply;
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};
 use crate::message::{PrepareHeld, PrepareOk, Reply, SyncPolicy, Syncing};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 pub(super) use flag::DirtyFlag;
@@ -51,7 +50,7 @@ pub(super) struct Adaptive {
     pub(super) deferred: Option<(Time, usize)>,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether this backup, and so its kernel, gives receipts.
     #[must_use]
     pub fn gives_receipts(&self) -> bool {

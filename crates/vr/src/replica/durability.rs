@@ -15,6 +15,7 @@ use super::adaptive::DirtyFlag;
 use super::start::recovery::Recovering;
 use super::start::saved::SavedState;
 use super::state_transfer::checkpoint::{Checkpoint, empty_content};
+use crate::any_machine::AnyMachine;
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Promise, Write};
 use crate::epoch::Epoch;
@@ -23,7 +24,7 @@ use crate::message::{Entry, LogEnd};
 use crate::migrated::CHECKPOINT_TAG;
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::RestoreError;
 use crate::status::Status;
 use stored::{Backlog, Stored, StoredCheckpoint};
 
@@ -76,10 +77,10 @@ impl Disk {
 const READ: usize = 1 << 20;
 
 /// Puts a checkpoint together from its bytes on disk.
-pub(super) fn read_back<S: StateMachine>(
+pub(super) fn read_back(
     stored: &StoredCheckpoint,
-    machine: &S,
-) -> Result<Checkpoint<S::Snapshot>, RestoreError> {
+    machine: &AnyMachine<'_>,
+) -> Result<Checkpoint, RestoreError> {
     let tag = CHECKPOINT_TAG.len();
     if stored.content.read(0, tag)? == CHECKPOINT_TAG {
         let length = usize::try_from(stored.content.length()).unwrap_or(usize::MAX);
@@ -107,7 +108,7 @@ pub(super) fn read_back<S: StateMachine>(
     })
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<'m> Replica<'m> {
     /// A replica that starts with the state on its disk, not with state fetched from others. Its
     /// first effects come with the first [`crate::Input::Tick`], due at once.
     ///
@@ -121,10 +122,10 @@ impl<S: StateMachine> Replica<S> {
         config: Config,
         promise: Promise,
         stored: Stored,
-        machine: S,
+        machine: AnyMachine<'m>,
         now: Time,
         entropy: Nonce,
-    ) -> Result<Replica<S>, RestoreError> {
+    ) -> Result<Replica<'m>, RestoreError> {
         assert!(config.durability == Durability::Disk, "there is no disk");
         let mut replica = Replica::new(config, Start::Recover(promise), machine, now, entropy);
         replica.load(stored)?;
@@ -140,10 +141,10 @@ impl<S: StateMachine> Replica<S> {
         config: Config,
         promise: Promise,
         saved: SavedState,
-        machine: S,
+        machine: AnyMachine<'m>,
         now: Time,
         entropy: Nonce,
-    ) -> Replica<S> {
+    ) -> Replica<'m> {
         let mut replica = Replica::new(config, Start::Recover(promise), machine, now, entropy);
         let successor = saved.tail.successor.clone();
         if let Err(error) = saved.into_stored().and_then(|stored| replica.load(stored)) {

@@ -23,10 +23,9 @@ use crate::ids::{ClientId, LifeSign, OpNumber, ReplicaId, View};
 use crate::members::Members;
 use crate::message::{Entry, NewEpoch, PreVote, Reply};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The present epoch.
     #[must_use]
     pub fn epoch(&self) -> &Arc<Epoch> {

@@ -18,7 +18,6 @@ use crate::epoch::Epoch;
 use crate::ids::{LifeSign, OpNumber, ReplicaId, Time, View};
 use crate::message::{Message, Prepare};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A Prepare (or a chunk of state in its shape) on its way into the log.
@@ -31,7 +30,7 @@ pub(super) struct Held {
 
 /// The state of the kernel's part.
 #[derive(Clone, Debug, Hash)]
-pub(super) enum Fast<P> {
+pub(super) enum Fast {
     /// It does nothing.
     Disarmed,
     /// It stores Prepares (at a backup) or counts acknowledgements (at the primary).
@@ -39,12 +38,12 @@ pub(super) enum Fast<P> {
     /// A Claim is open. If the kernel has stored no more meanwhile, this Prepare is appended.
     Claiming(Held),
     /// A Fence is open. When all that the kernel stored is here, this step follows.
-    Fencing(AfterFence<P>),
+    Fencing(AfterFence),
 }
 
 /// The step that waits for a fence.
 #[derive(Clone, Debug, Hash)]
-pub(super) enum AfterFence<P> {
+pub(super) enum AfterFence {
     /// Vote for a new view. Then the message that called for it is handled again.
     ChangeView {
         view: View,
@@ -63,7 +62,7 @@ pub(super) enum AfterFence<P> {
         works: bool,
     },
     /// Replace the log by a checkpoint.
-    InstallCheckpoint(Box<Checkpoint<P>>),
+    InstallCheckpoint(Box<Checkpoint>),
     /// Take no more ops until more are committed.
     Refuse,
     /// Resign.
@@ -72,7 +71,7 @@ pub(super) enum AfterFence<P> {
     Receipts(bool),
 }
 
-impl<P> Fast<P> {
+impl Fast {
     /// Whether the kernel may act.
     pub(super) fn armed(&self) -> bool {
         matches!(self, Fast::Armed | Fast::Claiming(_))
@@ -84,7 +83,7 @@ impl<P> Fast<P> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Checks the driver's part of the contract: between a command to the kernel and its answer
     /// only the kernel's records come.
     pub(super) fn assert_expected(&self, input: &Input) {
@@ -144,7 +143,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Fences the kernel's part, then takes the next step: at once if nothing was armed.
-    pub(super) fn fence(&mut self, then: AfterFence<S::Snapshot>) {
+    pub(super) fn fence(&mut self, then: AfterFence) {
         if self.fast.armed() {
             self.fast = Fast::Fencing(then);
             self.out.fast_path(FastPathCommand::Fence);
@@ -171,7 +170,7 @@ impl<S: StateMachine> Replica<S> {
         self.after_fence(then);
     }
 
-    fn after_fence(&mut self, then: AfterFence<S::Snapshot>) {
+    fn after_fence(&mut self, then: AfterFence) {
         match then {
             // The kernel's acknowledgements bind this replica as its own do.
             AfterFence::ChangeView { .. }

@@ -10,7 +10,6 @@ use super::view_change::sent_away::SentAway;
 use crate::ids::{ClientId, LifeSign, Nonce, OpNumber, QuotaClass, Time, Token};
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::terms::Past;
 
@@ -18,7 +17,7 @@ use crate::terms::Past;
 /// there are times before it.
 const PRESENT: Time = Time(1 << 40);
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Puts the replica into the state in which everything that was heard has been heard just now,
     /// and in which every timer has just been started: retries, resends and heartbeats for
     /// `Timing::retry`, doubts and patience for `Timing::view_change`.

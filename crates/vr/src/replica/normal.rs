@@ -24,7 +24,6 @@ use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{Commit, Entry, Prepare, PrepareOk, Reply};
 use crate::migrated::Migrated;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 use requests::{Flight, Primary};
 
@@ -45,7 +44,7 @@ fn op_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(|it| it.op.len()).sum()
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Begins to lead the view that was just entered: all uncommitted ops are sent again, in
     /// windows (rule 10).
     pub(super) fn begin_primary(&mut self) {
@@ -320,7 +319,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Every replica but this one.
-    pub(super) fn others(&self) -> impl Iterator<Item = ReplicaId> + use<S> {
+    pub(super) fn others(&self) -> impl Iterator<Item = ReplicaId> + use<> {
         self.members.others()
     }
 
@@ -439,7 +438,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             let answers = answers && !entry.is_clock() && op > self.primary.confirmed;
-            let is_urgent = answers && self.machine.is_urgent(&entry.op);
+            let is_urgent = answers && self.machine.classify(&entry.op).is_urgent;
             let asker = answers.then(|| self.asker(entry.client, entry.request));
             let reply = if entry.is_registration() {
                 self.execute_registration(op, &entry.clone(), bounds)

@@ -29,6 +29,7 @@ use super::durability::read_back;
 use super::log::chain;
 use super::replica_set::ReplicaSet;
 use super::sessions::client_table::ClientTable;
+use crate::any_machine::AnyMachine;
 use crate::config::{Config, Start};
 use crate::effect::Write;
 use crate::epoch::Epoch;
@@ -36,7 +37,7 @@ use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
 use crate::message::Entry;
 use crate::message::{Bootstrap, Hello, HelloOk};
 use crate::rules::{Rule, kept};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::RestoreError;
 use crate::status::Status;
 use crate::terms::{BEGINS_WITH, FIRST_LEVEL, Terms};
 use saved::{SavedState, Tail};
@@ -109,7 +110,7 @@ impl FirstStart {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<'m> Replica<'m> {
     /// A replica that is about to begin a new group with this state, which another group had. Its
     /// first effects come with the first [`crate::Input::Tick`], due at once.
     ///
@@ -122,10 +123,10 @@ impl<S: StateMachine> Replica<S> {
         config: Config,
         start: Start,
         saved: impl Into<SavedState>,
-        machine: S,
+        machine: AnyMachine<'m>,
         now: Time,
         entropy: Nonce,
-    ) -> Result<Replica<S>, RestoreError> {
+    ) -> Result<Replica<'m>, RestoreError> {
         let saved = (saved.into(), core::iter::empty());
         Replica::begin_with_batches(config, start, saved, machine, now, entropy)
     }
@@ -144,10 +145,10 @@ impl<S: StateMachine> Replica<S> {
             SavedState,
             impl Iterator<Item = Result<Vec<Entry>, RestoreError>>,
         ),
-        machine: S,
+        machine: AnyMachine<'m>,
         now: Time,
         entropy: Nonce,
-    ) -> Result<Replica<S>, RestoreError> {
+    ) -> Result<Replica<'m>, RestoreError> {
         assert!(!matches!(start, Start::Recover(_)), "the group is new");
         let mut replica = Replica::new(config, start, machine, now, entropy);
         let mut name = (saved.op(), saved.digest());

@@ -38,7 +38,7 @@ use crate::ids::{Digest, LifeSign, Nonce, OpNumber, ReplicaId, Time, View};
 use crate::message::{CheckpointChunk, Entry, GetCheckpoint, GetState, LogEnd, NewState, Prepare};
 use crate::pieces::Pieces;
 use crate::rules::{Rule, kept};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::RestoreError;
 use crate::status::Status;
 use checkpoint::{Checkpoint, empty_content};
 
@@ -80,20 +80,20 @@ pub(super) enum Purpose {
 /// A checkpoint that is here in part; or all of it, verified. It is put together as it comes, so
 /// that no step has to read all of it.
 #[derive(Clone, Debug)]
-pub(super) struct Partial<P> {
-    checkpoint: Checkpoint<P>,
+pub(super) struct Partial {
+    checkpoint: Checkpoint,
     /// How many bytes all of it has.
     total: u64,
 }
 
 /// What is here of a checkpoint follows from its name and from how much it is.
-impl<P: Pieces> Hash for Partial<P> {
+impl Hash for Partial {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.checkpoint, self.total, self.here()).hash(state);
     }
 }
 
-impl<P: Pieces> Partial<P> {
+impl Partial {
     fn here(&self) -> u64 {
         self.checkpoint.length()
     }
@@ -105,7 +105,7 @@ impl<P: Pieces> Partial<P> {
 
 /// A state transfer under way.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Transfer<P: Pieces> {
+pub(super) struct Transfer {
     purpose: Purpose,
     from: ReplicaId,
     /// Whether a backup was asked instead of the primary, at any time.
@@ -122,13 +122,13 @@ pub(super) struct Transfer<P: Pieces> {
     staged_bytes: usize,
     /// Chunks of the log that came before the one in front of them, and their senders, by the op that they follow.
     early_log: BTreeMap<OpNumber, (ReplicaId, NewState)>,
-    partial: Option<Partial<P>>,
+    partial: Option<Partial>,
     /// The offsets in that checkpoint from which chunks were asked for and haven't been read.
     asked: BTreeSet<u64>,
     /// Chunks that came before the one in front of them, by offset.
     early: BTreeMap<u64, Vec<u8>>,
     /// A whole checkpoint, verified. The staged entries follow it.
-    checkpoint: Option<Checkpoint<P>>,
+    checkpoint: Option<Checkpoint>,
     /// Where the log to be fetched ends.
     target: Option<LogEnd>,
     commit: OpNumber,
@@ -147,7 +147,7 @@ fn unfit(error: &RestoreError) -> String {
     alloc::format!("a checkpoint that can't be restored: {error}")
 }
 
-impl<P: Pieces> Transfer<P> {
+impl Transfer {
     /// The op of the checkpoint of which a part or all is here.
     fn known_checkpoint(&self) -> Option<OpNumber> {
         let partial = self.partial.as_ref().map(|partial| &partial.checkpoint);
@@ -194,7 +194,7 @@ impl<P: Pieces> Transfer<P> {
     }
 
     /// A whole checkpoint is here, and the staged entries have to follow it.
-    fn follow_checkpoint(&mut self, whole: Checkpoint<P>) {
+    fn follow_checkpoint(&mut self, whole: Checkpoint) {
         (self.end, self.base, self.digest) = (whole.op, whole.op, whole.log_digest);
         self.staged.clear();
         self.staged_bytes = 0;
@@ -206,7 +206,7 @@ impl<P: Pieces> Transfer<P> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Begins to fetch everything after the commit number: below it all logs are equal.
     pub(super) fn begin_transfer(
         &mut self,
@@ -266,7 +266,7 @@ impl<S: StateMachine> Replica<S> {
         };
         let commit = self.commit;
         self.fetched.take_if(|had| had.checkpoint.op <= commit);
-        let wanted = |had: &mut Partial<S::Snapshot>| {
+        let wanted = |had: &mut Partial| {
             let follows = target.is_none_or(|target| target.op >= had.checkpoint.op);
             had.is_whole() && follows && !catches_up
         };
@@ -699,7 +699,7 @@ impl<S: StateMachine> Replica<S> {
             transfer.attempts = 0;
             return self.ask_state();
         }
-        let fits = |partial: &Partial<S::Snapshot>| {
+        let fits = |partial: &Partial| {
             let has = &partial.checkpoint;
             (has.op, has.log_digest, has.digest, partial.total) == (op, log_digest, digest, total)
                 || !kept(Rule::PiecesOfOneCheckpoint)
@@ -751,7 +751,7 @@ impl<S: StateMachine> Replica<S> {
     /// A checkpoint of a later op doesn't show whether the group has the last op that the disk knows as committed
     /// (rule 43). The source's log may show that, so this asks for the log after that op. Returns whether it has asked.
     fn asks_after_known_commit(&mut self, offered: OpNumber) -> bool {
-        let is_first_answer = |it: &Transfer<S::Snapshot>| {
+        let is_first_answer = |it: &Transfer| {
             it.purpose != Purpose::CatchUp && it.end == it.base && it.known_checkpoint().is_none()
         };
         let known = self.disk.committed.filter(|known| {
@@ -786,7 +786,7 @@ impl<S: StateMachine> Replica<S> {
         if whole.content.digest() != whole.digest && kept(Rule::CheckpointCompared) {
             return self.restart_transfer("a checkpoint that doesn't match its digest");
         }
-        let is_ready = |it: &mut Partial<S::Snapshot>| it.checkpoint.content.is_ready_to_restore();
+        let is_ready = |it: &mut Partial| it.checkpoint.content.is_ready_to_restore();
         let Some(whole) = transfer.partial.take_if(is_ready) else {
             transfer.again_at = self.now.plus(POLL);
             return self.postpone_giving_up();
@@ -802,7 +802,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// A backup far behind jumps to the checkpoint, unless the kernel's records took it there
     /// already.
-    pub(super) fn install_checkpoint(&mut self, checkpoint: Checkpoint<S::Snapshot>) {
+    pub(super) fn install_checkpoint(&mut self, checkpoint: Checkpoint) {
         let restored = if checkpoint.op > self.log.op() {
             self.restore_checkpoint(checkpoint)
         } else {

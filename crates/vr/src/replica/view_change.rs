@@ -23,7 +23,6 @@ use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::members::Members;
 use crate::message::{DoViewChange, Message, StartView, StartViewChange};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// How often a replica that joined a view asks in vain for a later one before it votes for the
@@ -108,7 +107,7 @@ impl ViewChange {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The primary of the promised view lives, so this replica asks for no other one soon.
     pub(super) fn heard_primary(&mut self) {
         let patience = self.jittered(self.patience());

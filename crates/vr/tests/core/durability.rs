@@ -63,8 +63,15 @@ fn restored(config: Config, promised: u64, stored: Stored) -> Bench {
         view: View(promised),
     };
     let machine = Tape::default();
-    bench.replica =
-        Replica::restore(config, promise, stored, machine, bench.now, Nonce(5)).unwrap();
+    bench.replica = Replica::restore(
+        config,
+        promise,
+        stored,
+        machine.wrapped(),
+        bench.now,
+        Nonce(5),
+    )
+    .unwrap();
     bench.replica.begin_with_sessions(SESSIONS);
     bench
 }
@@ -383,10 +390,17 @@ fn what_no_replica_can_have_written_is_refused() {
     };
     let restore = |stored| {
         let (tape, now) = (Tape::default(), electrode_vr::Time(1));
-        Replica::restore(on_disk(3, 1), promise, stored, tape, now, Nonce(1))
-            .map(|_| ())
-            .unwrap_err()
-            .to_string()
+        Replica::restore(
+            on_disk(3, 1),
+            promise,
+            stored,
+            tape.wrapped(),
+            now,
+            Nonce(1),
+        )
+        .map(|_| ())
+        .unwrap_err()
+        .to_string()
     };
     let beyond = stored([enter(0, 0, &[]), enter(2, 0, &log)]);
     assert!(restore(beyond).contains("only view 0 was promised"));

@@ -52,8 +52,15 @@ fn from_disk(log: &[&str]) -> (Bench, Nonce) {
     };
     let config = comparing(3, 1, Durability::Disk);
     let now: Time = bench.now;
-    bench.replica =
-        Replica::restore(config, promise, stored, Tape::default(), now, Nonce(5)).unwrap();
+    bench.replica = Replica::restore(
+        config,
+        promise,
+        stored,
+        Tape::default().wrapped(),
+        now,
+        Nonce(5),
+    )
+    .unwrap();
     bench.replica.begin_with_sessions(SESSIONS);
     let nonce = asked(&bench.tick());
     (bench, nonce)

@@ -60,7 +60,7 @@ fn new(index: u8, saved: Option<&StoredCheckpoint>, durability: Durability) -> B
     if let Some(saved) = saved {
         let (now, entropy) = (Time(1000 * MS), Nonce(u64::from(index)));
         let machine = Tape::default();
-        let begun = Replica::begin_with(config, Start::New, saved, machine, now, entropy);
+        let begun = Replica::begin_with(config, Start::New, saved, machine.wrapped(), now, entropy);
         bench.replica = begun.unwrap();
     }
     bench
@@ -185,7 +185,7 @@ fn on_disk_the_saved_state_comes_before_the_log_and_the_promise() {
         ..config(1, 0)
     };
     let (now, machine) = (Time(1000 * MS), Tape::default());
-    let begun = Replica::begin_with(config, Start::New, &saved, machine, now, Nonce(1));
+    let begun = Replica::begin_with(config, Start::New, &saved, machine.wrapped(), now, Nonce(1));
     let mut bench = new(0, None, Durability::Disk);
     bench.replica = begun.unwrap();
     let effects = bench.tick();
@@ -207,7 +207,14 @@ fn a_state_of_another_kind_is_refused() {
         content: Arc::new(b"nothing of the kind".to_vec()),
     };
     let (config, now) = (config(3, 0), Time(0));
-    let begun = Replica::begin_with(config, Start::New, &saved, Tape::default(), now, Nonce(1));
+    let begun = Replica::begin_with(
+        config,
+        Start::New,
+        &saved,
+        Tape::default().wrapped(),
+        now,
+        Nonce(1),
+    );
     assert!(begun.is_err());
 }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use electrode_vr::message::{
     Commit, DoViewChange, GetState, LogEnd, NewState, PrepareOk, StartView, StartViewChange,
 };
-use electrode_vr::state_machine::Step;
 use electrode_vr::{
-    ClientId, Config, Context, Digest, Effect, Entry, Epoch, FastPathCommand, FastPathEvent,
-    GroupId, Input, LifeSign, Limits, Message, Nonce, Note, OpNumber, Pieces, Prepare, Promise,
-    QuotaClass, Replica, ReplicaId, Reply, RequestNumber, RestoreError, Snapshot, Start,
-    StateMachine, Time, Timing, Token, UnixTime, View,
+    AnyMachine, ClientId, Config, Context, CoreMachine, Credit, Digest, Effect, Entry, Epoch,
+    FastPathCommand, FastPathEvent, GroupId, Input, LifeSign, Limits, Message, Nonce, Note,
+    OpClass, OpNumber, Payload, Pieces, Prepare, Promise, QuotaClass, Replica, ReplicaId, Reply,
+    RequestNumber, RestoreError, Snapshot, Start, StateMachine, Step, Time, Timing, Token,
+    UnixTime, View,
 };
 
 pub(crate) const MS: u64 = 1_000_000;
@@ -82,6 +82,12 @@ pub(crate) struct Tape {
     pub(crate) level: u32,
 }
 
+impl Tape {
+    pub(crate) fn wrapped(self) -> AnyMachine<'static> {
+        AnyMachine::new(self)
+    }
+}
+
 impl StateMachine for Tape {
     type Snapshot = Recording;
 
@@ -93,6 +99,78 @@ impl StateMachine for Tape {
         let mut reply = vec![u8::try_from(self.ops.len()).unwrap_or(u8::MAX)];
         reply.extend(op);
         reply
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        op == b"?"
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        name(if self.is_read(op) {
+            READ_KEY.as_bytes()
+        } else {
+            op
+        });
+        true
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        (op == b"?").then(|| vec![u8::try_from(self.ops.len()).unwrap_or(u8::MAX)])
+    }
+
+    fn level(&self) -> u32 {
+        self.level
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        (self.level > 0).then_some(1)
+    }
+
+    fn elapsed_from_level(&self) -> Option<u32> {
+        (self.level == TIMED).then_some(0)
+    }
+
+    fn snapshot(&self) -> Recording {
+        let record =
+            |op: &Vec<u8>| [&u16::try_from(op.len()).unwrap().to_le_bytes(), &op[..]].concat();
+        Recording(self.ops.iter().flat_map(record).collect())
+    }
+
+    fn restore(&mut self, snapshot: Recording) -> Result<(), RestoreError> {
+        let mut snapshot = &snapshot.0[..];
+        let mut ops = Vec::new();
+        while let Some((length, rest)) = snapshot.split_first_chunk() {
+            let length = usize::from(u16::from_le_bytes(*length));
+            let Some((op, rest)) = rest.split_at_checked(length) else {
+                return Err(RestoreError("cut short".into()));
+            };
+            ops.push(op.to_vec());
+            snapshot = rest;
+        }
+        self.ops = ops;
+        Ok(())
+    }
+
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Recording>> {
+        Some(self)
+    }
+
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Recording>> {
+        Some(self)
+    }
+}
+
+impl CoreMachine for Tape {
+    fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        self.apply(context, op)
+    }
+
+    fn read_at(&self, _: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read(op)
+    }
+
+    fn classify(&self, _: &[u8]) -> OpClass {
+        OpClass::default()
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
@@ -121,29 +199,12 @@ impl StateMachine for Tape {
         self.ops.last().is_some_and(|op| op == TIRING.as_bytes())
     }
 
-    fn is_read(&self, op: &[u8]) -> bool {
-        op == b"?"
+    fn adaptive_from_level(&self) -> u32 {
+        0
     }
 
-    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
-        name(if self.is_read(op) {
-            READ_KEY.as_bytes()
-        } else {
-            op
-        });
-        true
-    }
-
-    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        (op == b"?").then(|| vec![u8::try_from(self.ops.len()).unwrap_or(u8::MAX)])
-    }
-
-    fn level(&self) -> u32 {
-        self.level
-    }
-
-    fn session_close_level(&self) -> Option<u32> {
-        (self.level > 0).then_some(1)
+    fn credit(&self, _: usize) -> Credit {
+        Credit::ANY
     }
 
     fn stored_settings(&self) -> Option<electrode_vr::StoredSettings> {
@@ -157,34 +218,17 @@ impl StateMachine for Tape {
         })
     }
 
-    fn elapsed_from_level(&self) -> Option<u32> {
-        (self.level == TIMED).then_some(0)
+    fn empty_snapshot(&self) -> Recording {
+        Default::default()
     }
 
-    fn snapshot(&self) -> Recording {
-        let record =
-            |op: &Vec<u8>| [&u16::try_from(op.len()).unwrap().to_le_bytes(), &op[..]].concat();
-        Recording(self.ops.iter().flat_map(record).collect())
-    }
-
-    fn restore(&mut self, snapshot: Recording) -> Result<(), RestoreError> {
-        let mut snapshot = &snapshot.0[..];
-        let mut ops = Vec::new();
-        while let Some((length, rest)) = snapshot.split_first_chunk() {
-            let length = usize::from(u16::from_le_bytes(*length));
-            let Some((op, rest)) = rest.split_at_checked(length) else {
-                return Err(RestoreError("cut short".into()));
-            };
-            ops.push(op.to_vec());
-            snapshot = rest;
-        }
-        self.ops = ops;
-        Ok(())
+    fn migrate_snapshot(&self, _: &[u8]) -> Result<Recording, RestoreError> {
+        unreachable!("no test has a checkpoint of format 1")
     }
 }
 
 pub(crate) struct Bench {
-    pub(crate) replica: Replica<Tape>,
+    pub(crate) replica: Replica<'static>,
     pub(crate) now: Time,
     /// The latest sign of life that the replica gave, or that it was given.
     pub(crate) sign: LifeSign,
@@ -239,7 +283,7 @@ impl Bench {
             ..Tape::default()
         };
         Bench {
-            replica: Replica::new(config, start, tape, now, Nonce(1)),
+            replica: Replica::new(config, start, tape.wrapped(), now, Nonce(1)),
             now,
             sign: LifeSign(0),
         }

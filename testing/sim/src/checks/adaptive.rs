@@ -7,7 +7,7 @@ use electrode_vr::{Members, Message, OpNumber, Replica, Snapshot, StateMachine, 
 
 use super::{Acked, Checks, Rule, Verdict, Violation, quorum};
 use crate::disk::Disk;
-use crate::machine::Ledger;
+use crate::machine::{Ledger, WithLedger};
 
 const FLAGGED: Rule = Rule {
     name: "a log that lacks an op of a receipt has the dirty flag",
@@ -111,7 +111,7 @@ impl Adaptive {
     }
 
     /// A replica has executed the record of the loss, and nothing more.
-    fn reported(&self, replica: &Replica<Ledger>, now: &Snapshot) -> Verdict {
+    fn reported(&self, replica: &Replica<'_>, now: &Snapshot) -> Verdict {
         let after = replica.loss().ok_or("the loss isn't reported")?.after;
         let kept = self
             .commits
@@ -119,7 +119,7 @@ impl Adaptive {
             .next_back()
             .map(|(_, kept)| kept.1);
         let mut lost = self.commits.range(now.commit..).map(|(_, lost)| lost);
-        let version = replica.machine().time_and_version().1;
+        let version = replica.ledger().time_and_version().1;
         if now.sessions > 0 || kept > Some(after) {
             return Err(format!(
                 "{} sessions are left; writes up to {kept:?} are kept, and the report says {after:?}",
@@ -140,7 +140,7 @@ impl Checks {
     /// Looks at a replica after its step, before the other checks do.
     pub(super) fn look_at_adaptive(
         &mut self,
-        replica: &Replica<Ledger>,
+        replica: &Replica<'_>,
         now: &Snapshot,
         disk: &Disk,
         node: usize,
@@ -159,7 +159,7 @@ impl Checks {
         }
         self.require(FLAGGED, self.adaptive.flagged(disk, node));
         if now.commit > self.committed.last() {
-            let (time, version) = replica.machine().time_and_version();
+            let (time, version) = replica.ledger().time_and_version();
             self.adaptive
                 .commits
                 .insert(now.commit, (self.at, time, version));

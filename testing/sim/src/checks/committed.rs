@@ -4,7 +4,6 @@
 use electrode_vr::{OpNumber, Replica, View};
 
 use super::{Committed, Rule, Verdict};
-use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "a committed op has one value",
@@ -13,7 +12,7 @@ pub(super) const RULE: Rule = Rule {
 
 pub(super) fn check(
     committed: &mut Committed,
-    replica: &Replica<Ledger>,
+    replica: &Replica<'_>,
     before: OpNumber,
     commit: OpNumber,
     view: View,

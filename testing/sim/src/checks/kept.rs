@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use electrode_vr::{Digest, OpNumber, Replica, Snapshot, View};
 
 use super::{Rule, Verdict};
-use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "a committed op survives into every later view",
@@ -50,7 +49,7 @@ impl Committed {
 /// Checks a replica when it becomes normal.
 pub(super) fn check(
     committed: &Committed,
-    replica: &Replica<Ledger>,
+    replica: &Replica<'_>,
     now: &Snapshot,
     node: usize,
 ) -> Verdict {

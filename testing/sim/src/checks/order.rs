@@ -4,14 +4,13 @@
 use electrode_vr::{Replica, Snapshot};
 
 use super::{Life, Rule, Verdict};
-use crate::machine::Ledger;
 
 pub(super) const RULE: Rule = Rule {
     name: "commit, log and views only grow",
     source: "VR Revisited 4.1 and 8.1; docs/internals/protocol.md rules 1 and 2",
 };
 
-pub(super) fn check(life: &Life, now: &Snapshot, replica: &Replica<Ledger>) -> Verdict {
+pub(super) fn check(life: &Life, now: &Snapshot, replica: &Replica<'_>) -> Verdict {
     if now.commit > now.op {
         return Err(format!("commit {} is beyond op {}", now.commit, now.op));
     }

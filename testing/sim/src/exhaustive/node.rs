@@ -143,7 +143,7 @@ pub(super) struct Node {
     shape: Shape,
     pub(super) index: ReplicaId,
     pub(super) life: u8,
-    driver: Driver<Sequence>,
+    driver: Driver<'static>,
     pub(super) host: Host<Shared>,
     disk: Option<Promise>,
     /// The epoch on its disk, unless it is the first.
@@ -246,7 +246,7 @@ impl Node {
             start,
             stored: kept.log.clone(),
             saved: None,
-            machine: Sequence::default(),
+            machine: electrode_vr::AnyMachine::inspectable(Sequence::default()),
             door,
             busy_poll: false,
         };
@@ -722,7 +722,7 @@ impl Node {
         self.core().snapshot().op
     }
 
-    pub(super) fn core(&self) -> &Replica<Sequence> {
+    pub(super) fn core(&self) -> &Replica<'_> {
         self.driver.core()
     }
 }

@@ -22,7 +22,6 @@ use crate::card::CardMemory;
 use crate::checks::Checks;
 use crate::disk::Disk;
 use crate::frame::Host;
-use crate::machine::Ledger;
 use crate::trace::Trace;
 use crate::world::PACKETS;
 
@@ -64,7 +63,7 @@ impl Simulated<'_, '_> {
         counter.map(|(_, count)| count)
     }
 
-    fn watching<'a>(&'a mut self, driver: &'a Driver<Ledger>) -> Watching<'a> {
+    fn watching<'a>(&'a mut self, driver: &'a Driver<'_>) -> Watching<'a> {
         let equipment = &*self.equipment;
         Watching {
             at: self.around.at,
@@ -76,7 +75,7 @@ impl Simulated<'_, '_> {
     }
 
     /// Checks the card's events since the last look, by the state that the replica had then.
-    pub(super) fn watch(&mut self, driver: &Driver<Ledger>) {
+    pub(super) fn watch(&mut self, driver: &Driver<'_>) {
         let Watching {
             at,
             trace,
@@ -140,7 +139,7 @@ impl Clock for Simulated<'_, '_> {
     }
 }
 
-impl Network<Ledger> for Simulated<'_, '_> {
+impl Network for Simulated<'_, '_> {
     fn receive(&mut self) -> Result<usize, End> {
         let Equipment {
             card,
@@ -225,11 +224,7 @@ impl Network<Ledger> for Simulated<'_, '_> {
         count
     }
 
-    fn answer_status(
-        &mut self,
-        _driver: &Driver<Ledger>,
-        _nonce: Nonce,
-    ) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, _driver: &Driver<'_>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
         // No host asks for status here. Only a damaged frame can look like such a question.
         Err(Refusal::TooOften)
     }
@@ -437,7 +432,7 @@ impl Kernel for Simulated<'_, '_> {
     }
 }
 
-impl Observer<Ledger> for Simulated<'_, '_> {
+impl Observer for Simulated<'_, '_> {
     fn note(&mut self, note: Note) {
         if let Note::Warning(text) = note {
             let Surroundings { at, trace, .. } = &mut *self.around;
@@ -445,7 +440,7 @@ impl Observer<Ledger> for Simulated<'_, '_> {
         }
     }
 
-    fn before(&mut self, driver: &Driver<Ledger>, effect: &Effect) -> Result<(), End> {
+    fn before(&mut self, driver: &Driver<'_>, effect: &Effect) -> Result<(), End> {
         if self.around.may_die && self.around.random.rarely(self.around.sudden_death) {
             return Err(End::Killed);
         }
@@ -487,7 +482,7 @@ impl Observer<Ledger> for Simulated<'_, '_> {
         Ok(())
     }
 
-    fn saw(&mut self, driver: &Driver<Ledger>, what: Happened<'_>) {
+    fn saw(&mut self, driver: &Driver<'_>, what: Happened<'_>) {
         if let Happened::Given(_) | Happened::Fenced { .. } = what {
             self.watch(driver);
         }

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use electrode_vr::{
     ClientId, Config, Durability, Effect, Epoch, Input, Limits, Nonce, QuotaClass, Replica,
-    ReplicaId, Reply, RequestNumber, Start, StateMachine, StoredCheckpoint, Time, Timing, Token,
-    UnixTime,
+    ReplicaId, Reply, RequestNumber, Start, StoredCheckpoint, Time, Timing, Token, UnixTime,
 };
 
 use super::{broken, checked};
@@ -75,7 +74,7 @@ fn first_token(saved: &StoredCheckpoint, wall: UnixTime) -> Option<u64> {
         backup_leases: false,
         terms: None,
     };
-    let (machine, now, entropy) = (Ledger::at_level(ELAPSED), Time(1), Nonce(1));
+    let (machine, now, entropy) = (Ledger::at_level(ELAPSED).wrapped(), Time(1), Nonce(1));
     let mut replica = Replica::begin_with(config, Start::New, saved, machine, now, entropy).ok()?;
     let mut reply_to = |input| {
         let mut effects = Vec::new();

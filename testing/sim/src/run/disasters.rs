@@ -10,7 +10,7 @@ use electrode_vr::{Config, Durability, Epoch, Nonce, Replica, ReplicaId, Start, 
 
 use super::{KEPT, MEMBERS, MENDED_IN, broken, checked, demand_members, demand_progress};
 use crate::checks::{Rule, Violation};
-use crate::machine::Ledger;
+use crate::machine::{Ledger, WithLedger};
 use crate::plan::MS;
 use crate::service::Store;
 use crate::world::{Addresses, World};
@@ -150,7 +150,7 @@ pub(super) fn lose_majority(world: &mut World) -> Result<(), Violation> {
         config,
         Start::New,
         saved,
-        Ledger::at_level(level).with_store(store),
+        Ledger::at_level(level).with_store(store).wrapped(),
         Time(0),
         Nonce(0),
     );
@@ -159,7 +159,7 @@ pub(super) fn lose_majority(world: &mut World) -> Result<(), Violation> {
         .known
         .acknowledged
         .iter()
-        .find(|key| !begun.machine().has(**key))
+        .find(|key| !begun.ledger().has(**key))
     {
         Some(key) => Err(lost(format!("op {key:?} isn't in it"))),
         None => checked(world),

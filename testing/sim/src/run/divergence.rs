@@ -3,7 +3,7 @@
 
 use super::{broken, checked};
 use crate::checks::{Rule, Violation};
-use crate::machine::Ledger;
+use crate::machine::{Ledger, WithLedger};
 use crate::plan::MS;
 use crate::world::World;
 
@@ -21,14 +21,14 @@ const SETTLED_IN: u64 = 6_000 * MS;
 
 fn ledgers(world: &World) -> impl Iterator<Item = &Ledger> {
     let processes = (0..world.plan.replicas).filter_map(|node| world.process(node));
-    processes.map(|process| process.core().machine())
+    processes.map(|process| process.core().ledger())
 }
 
 /// The replica's state gets a flaw with its next op, another one than any before.
 pub(super) fn strike(world: &mut World, node: usize) {
     let flaw = world.now * 16 + node as u64 + 1;
     if let Some(process) = world.process(node) {
-        process.core().machine().strike(flaw);
+        process.core().ledger().strike(flaw);
     }
     world.fault(Some(node), || "gets a flaw in its state".to_owned());
 }
@@ -73,7 +73,7 @@ pub(super) fn settle(world: &mut World) -> Result<(), Violation> {
 /// How often replicas have replaced their states other than by a repair.
 fn transfers(world: &World) -> u64 {
     let processes = (0..world.plan.replicas).filter_map(|node| world.process(node));
-    let each = processes.map(|it| it.core().machine().restores - it.core().snapshot().repairs);
+    let each = processes.map(|it| it.core().ledger().restores - it.core().snapshot().repairs);
     each.sum()
 }
 

@@ -8,6 +8,7 @@ use electrode_vr::Limits;
 use super::{Failure, Report, broken, checked, guarded_by, report};
 use crate::checks::{Rule, Violation};
 use crate::client::Client;
+use crate::machine::WithLedger;
 use crate::nic::Programs;
 use crate::plan::{MS, Plan};
 use crate::world::World;
@@ -89,9 +90,7 @@ fn recover(seed: u64, install: u64, programs: &Rc<Programs>) -> Result<Report, F
         while !has_caught_up(world) && world.now < end {
             world.run_until(world.now + 20 * MS);
             checked(world)?;
-            let states = world
-                .process(2)
-                .map_or(0, |it| it.core().machine().restores);
+            let states = world.process(2).map_or(0, |it| it.core().ledger().restores);
             if std::mem::replace(&mut installed, states) < states && install > 0 {
                 world.pause(2, world.now + install);
             }

@@ -7,6 +7,7 @@ use super::loaded::begin;
 use super::slow_disks::{commits_within, plan};
 use super::{Failure, KEPT, PROGRESS, Report, broken, guarded_by, report, run_for};
 use crate::checks::Violation;
+use crate::machine::WithLedger;
 use crate::nic::Programs;
 use crate::plan::MS;
 use crate::random::Random;
@@ -99,7 +100,7 @@ pub fn run_old_copy(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failur
             return Err(broken(PROGRESS, format!("{evidence:?}")));
         }
         let leader = world.leader().and_then(|leader| world.process(leader));
-        let is_kept = |key| leader.is_some_and(|leader| leader.core().machine().has(key));
+        let is_kept = |key| leader.is_some_and(|leader| leader.core().ledger().has(key));
         match acknowledged.iter().find(|key| !is_kept(**key)) {
             Some(lost) => Err(broken(KEPT, format!("{evidence:?}: {lost:?}"))),
             None => Ok(report(world)),

@@ -7,7 +7,9 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Commands, Marks, Outcome, Results, Unit};
 use electrode_store::cluster::{Cluster, Node};
 use electrode_store::{Kv, level};
-use electrode_vr::{ClientId, Context, OpNumber, StateMachine as _, Time, UnixTime};
+use electrode_vr::{
+    ClientId, Context, CoreMachine as _, OpNumber, StateMachine as _, Time, UnixTime,
+};
 
 use crate::MS;
 

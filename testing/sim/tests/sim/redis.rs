@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 pub(crate) mod disks;
 mod history;
 mod model;
+mod observed;
 pub(crate) mod operated;
 pub(crate) mod pipelines;
 mod replies;
@@ -29,11 +30,11 @@ use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, ru
 use electrode_store::batch::{Header, Kind};
 use electrode_store::watch::{Event, Wanted};
 use electrode_store::{Kv, level};
-use electrode_vr::state_machine::Step;
-use electrode_vr::{Context, RestoreError, StateMachine, StoredSettings, Time, View};
+use electrode_vr::{Context, CoreMachine, StateMachine, Time, View};
 
 use clients::Client;
 use history::{History, Places};
+use observed::{Apply, Observed, Observer};
 
 const MS: u64 = 1_000_000;
 
@@ -134,10 +135,12 @@ impl Shared {
         let (sockets, has_level, shared) = (Sockets::default(), Rc::default(), Rc::clone(self));
         (self.fronts.borrow_mut())
             .insert(started.replica, (sockets.clone(), Rc::clone(&has_level)));
-        let store = Rc::new(RefCell::new(Watched {
+        let store = Observed::store(
             machine,
-            shared: Rc::clone(self),
-        }));
+            Watched {
+                shared: Rc::clone(self),
+            },
+        );
         (
             store,
             Box::new(Attached {
@@ -225,9 +228,8 @@ impl Port for Attached {
     }
 }
 
-/// The shipped state machine, with a look at each op's tags.
+/// A look at each op's tags.
 struct Watched {
-    machine: Machine,
     shared: Rc<Shared>,
 }
 
@@ -263,93 +265,14 @@ fn assert_keys_are_named(store: &Kv, context: &Context, op: &[u8]) {
     }
 }
 
-/// The methods of a state machine that leave everything to `self.machine`.
-macro_rules! delegate_to_machine {
-    () => {
-        fn needs_resolving(&self, op: &[u8]) -> bool {
-            self.machine.needs_resolving(op)
-        }
-
-        fn resolve(&mut self, context: &Context, op: &[u8]) -> Option<Vec<Vec<u8>>> {
-            self.machine.resolve(context, op)
-        }
-
-        fn resolve_after(
-            &mut self,
-            earlier: &[Step<'_>],
-            context: &Context,
-            op: &[u8],
-        ) -> Option<Vec<Vec<u8>>> {
-            self.machine.resolve_after(earlier, context, op)
-        }
-
-        fn is_ready(&mut self, context: &Context, op: &[u8]) -> bool {
-            self.machine.is_ready(context, op)
-        }
-
-        fn should_yield(&self) -> bool {
-            self.machine.should_yield()
-        }
-
-        fn needs_disk(&self, op: &[u8]) -> bool {
-            self.machine.needs_disk(op)
-        }
-
-        fn adaptive_from_level(&self) -> u32 {
-            self.machine.adaptive_from_level()
-        }
-
-        fn is_urgent(&self, op: &[u8]) -> bool {
-            self.machine.is_urgent(op)
-        }
-
-        fn is_read(&self, op: &[u8]) -> bool {
-            self.machine.is_read(op)
-        }
-
-        fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
-            self.machine.keys(op, name)
-        }
-
-        fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
-            self.machine.read_at(elapsed, op)
-        }
-
-        fn elapsed_from_level(&self) -> Option<u32> {
-            self.machine.elapsed_from_level()
-        }
-
-        fn has_timers(&self) -> bool {
-            self.machine.has_timers()
-        }
-
-        fn advance(&mut self, context: &Context) {
-            self.machine.advance(context);
-        }
-
-        fn stored_settings(&self) -> Option<StoredSettings> {
-            // The core's share of a real limit would never be reached here.
-            self.machine.stored_settings().map(|it| StoredSettings {
-                memory_limit: it.memory_limit.map(|bytes| bytes >> 13),
-                ..it
-            })
-        }
-
-        fn snapshot(&self) -> Kv {
-            self.machine.snapshot()
-        }
-
-        fn restore(&mut self, snapshot: Kv) -> Result<(), RestoreError> {
-            self.machine.restore(snapshot)
-        }
-    };
-}
-use delegate_to_machine;
-
-impl StateMachine for Watched {
-    type Snapshot = Kv;
-
-    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+impl Observer for Watched {
+    fn around(
+        &self,
+        machine: &mut Machine,
+        context: &Context,
+        op: &[u8],
+        apply: Apply<'_>,
+    ) -> Vec<u8> {
         let mut places = self.shared.places.borrow_mut();
         for (at, piece) in without_replies(op).split(|byte| *byte == b'#').enumerate() {
             if let Some(tag) = replies::tag_in(piece) {
@@ -364,16 +287,16 @@ impl StateMachine for Watched {
                     .or_insert(place);
             }
         }
-        if self.machine.has_backup_leases() {
-            assert_keys_are_named(&self.machine.store(), context, op);
+        if machine.has_backup_leases() {
+            assert_keys_are_named(&machine.store(), context, op);
         }
-        let result = self.machine.apply(context, op);
-        if self.machine.stored_settings().is_some() {
+        let result = apply(machine);
+        if machine.stored_settings().is_some() {
             self.shared.has_settings.set(true);
         }
         let own = (
             BuildHasherDefault::<DefaultHasher>::default().hash_one(&result),
-            self.machine.store().quota(),
+            machine.store().quota(),
         );
         let known = *self
             .shared
@@ -388,8 +311,6 @@ impl StateMachine for Watched {
         );
         result
     }
-
-    delegate_to_machine!();
 }
 
 #[cfg(not(electrode_mutations))]

@@ -9,7 +9,7 @@ use super::{request, turn};
 use crate::Received;
 
 /// Replica 1, asked for a view whose promise doesn't get to disk.
-fn waiting() -> (Driver<electrode_store::Null>, Paper) {
+fn waiting() -> (Driver<'static>, Paper) {
     let (mut driver, mut paper) = begin(1, true);
     paper.hangs = true;
     // The replica isn't bound any more.

@@ -83,7 +83,7 @@ pub(super) struct Paper {
 }
 
 /// Replica `index` of three, normal in view 0.
-pub(super) fn started(index: u8, fast_path: bool) -> (Driver<Null>, Paper) {
+pub(super) fn started(index: u8, fast_path: bool) -> (Driver<'static>, Paper) {
     let index = ReplicaId(index);
     let identity = Identity {
         members: Members::new(3, index),
@@ -128,7 +128,7 @@ pub(super) fn started(index: u8, fast_path: bool) -> (Driver<Null>, Paper) {
         start,
         stored: None,
         saved: None,
-        machine: Null::default(),
+        machine: electrode_vr::AnyMachine::new(Null::default()),
         door,
         busy_poll: false,
     };
@@ -139,7 +139,7 @@ pub(super) fn started(index: u8, fast_path: bool) -> (Driver<Null>, Paper) {
 }
 
 /// The same, without the calls that were written down so far.
-pub(super) fn begin(index: u8, fast_path: bool) -> (Driver<Null>, Paper) {
+pub(super) fn begin(index: u8, fast_path: bool) -> (Driver<'static>, Paper) {
     let (driver, mut paper) = started(index, fast_path);
     paper.lines.clear();
     (driver, paper)
@@ -240,7 +240,7 @@ impl Clock for Paper {
     }
 }
 
-impl Network<Null> for Paper {
+impl Network for Paper {
     fn receive(&mut self) -> Result<usize, Stopped> {
         let count = self.inbox.len().min(BATCH);
         self.batch = self.inbox.drain(..count).collect();
@@ -276,7 +276,7 @@ impl Network<Null> for Paper {
         std::mem::take(&mut self.waiting)
     }
 
-    fn answer_status(&mut self, _driver: &Driver<Null>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, _driver: &Driver<'_>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
         Err(Refusal::TooOften)
     }
 
@@ -361,10 +361,10 @@ impl Kernel for Paper {
     }
 }
 
-impl Observer<Null> for Paper {
+impl Observer for Paper {
     fn note(&mut self, _note: Note) {}
 
-    fn saw(&mut self, _driver: &Driver<Null>, what: Happened<'_>) {
+    fn saw(&mut self, _driver: &Driver<'_>, what: Happened<'_>) {
         match what {
             Happened::Given(input) => self.line("given", name(input)),
             Happened::Joined => self.line("joined", ""),

@@ -156,7 +156,7 @@ impl<S: StateMachine> Step<S> {
     fn restore(&self, machine: &mut S, random: &mut Random) -> Result<(), Fault> {
         let refused = |error| Fault::Differs(format!("the restore fails: {error}"));
         guarded(|| {
-            let (mut copy, length) = (machine.empty_snapshot(), self.fingerprint.0);
+            let (mut copy, length) = (S::Snapshot::default(), self.fingerprint.0);
             let mut offset = 0;
             while offset < length {
                 let count = usize::try_from(1 + random.below(length)).unwrap_or(usize::MAX);

@@ -9,7 +9,6 @@ use crate::replica::normal::log_clock::LossEvent;
 use crate::replica::normal::requests::Asker;
 use crate::replica::sessions::client_table::ClientTable;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// Writes may be missing, and no operator has confirmed that yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -20,7 +19,7 @@ pub struct Loss {
     pub op: OpNumber,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The group's unconfirmed loss, as of the commit number.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {

@@ -12,10 +12,9 @@ use crate::ids::{ClientId, GroupId, ReplicaId};
 use crate::message::Message;
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Sets the address at which the driver reaches each replica, by index, this one included.
     /// `None`: all are those of the member list.
     pub fn set_addresses(&mut self, addresses: Option<Arc<[String]>>) {

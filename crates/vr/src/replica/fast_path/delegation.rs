@@ -3,12 +3,12 @@
 //! The core takes no step during a delegation. When the driver has recalled it, the core gets the ops
 //! that the kernel ordered, before any other input. So it never orders beside the kernel.
 
+use crate::core_machine::Credit;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
 use crate::message::Prepare;
 use crate::replica::Replica;
 use crate::replica::normal::requests::Flight;
 use crate::rules::{Rule, kept};
-use crate::state_machine::{Credit, StateMachine};
 use crate::status::Status;
 
 /// What an idle primary's kernel may do.
@@ -44,7 +44,7 @@ pub struct OpClock {
     pub at: Time,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// What the kernel may do until the next step, with ops of up to `op_bytes` bytes. `None`: this
     /// replica doesn't lead, or has work that isn't finished (R11).
     #[must_use]

@@ -10,7 +10,6 @@
 use crate::ids::{ReplicaId, Time};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// The longest time for which a backup gets plain messages without another complaint, in
@@ -26,7 +25,7 @@ pub(in crate::replica) struct Plainly {
     length: u64,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// A backup has shown that it lacks messages that were sent to it.
     pub(in crate::replica) fn on_complaint(&mut self, from: ReplicaId) {
         let leads = self.status == Status::Normal && self.is_primary();

@@ -8,7 +8,6 @@ use crate::ids::{ReplicaId, Time};
 use crate::replica::Replica;
 use crate::replica::normal::round_trip::RoundTrip;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A backup is unheard after so many times `Timing::starved`: a primary may get no turn for one.
@@ -26,7 +25,7 @@ pub(in crate::replica) struct Contact {
     pub(in crate::replica) round_trip: RoundTrip,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The primary has answered, or a view has begun.
     pub(in crate::replica) fn renew_contact(&mut self) {
         self.contact = Contact {

@@ -11,7 +11,6 @@ use crate::ids::{Nonce, ReplicaId, Time};
 use crate::message::{Alive, AliveOk, PreVote};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// How long before its doubt is due a backup asks, as a part of `Timing::view_change` (one in so
@@ -61,7 +60,7 @@ pub(in crate::replica) struct Jitter {
     at: Time,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// How long a replica may be silent before it is doubted: `Timing::view_change`. Without a fast
     /// path it is twice the longest silence that ended lately, if that is more, and at most
     /// `Timing::starved`. The learned part shrinks evenly within ten times `Timing::starved`.

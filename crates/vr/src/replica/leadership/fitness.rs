@@ -11,7 +11,6 @@ use crate::ids::Time;
 use crate::replica::Replica;
 use crate::replica::leadership::leaving::Leaving;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A primary that hears its backups decides its oldest op within so many times
@@ -24,7 +23,7 @@ const NS_PER_BYTE: u64 = 4000;
 /// How often that time doubles at most, when resigning was of no use.
 const MAX_DOUBLINGS: u32 = 4;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The disk hasn't answered for long, or has answered again.
     pub(in crate::replica) fn on_disk_hangs(&mut self, hangs: bool) {
         if !self.on_disk() || hangs == self.disk.hangs {

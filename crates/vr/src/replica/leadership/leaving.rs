@@ -14,7 +14,6 @@ use crate::replica::Replica;
 use crate::replica::fast_path::AfterFence;
 use crate::replica::leadership::doubt::Doubt;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A resigned primary waits for its successor for so many times `Timing::view_change`: a pre-vote
@@ -53,7 +52,7 @@ impl Leaving {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Hands over to another replica. A group of one has no other.
     pub(in crate::replica) fn on_hand_over(&mut self) {
         self.resign(Leaving::HandsOver);

@@ -11,7 +11,6 @@ use crate::message::{GetCheckpoint, GetState, Message, PrepareOk};
 use crate::replica::Replica;
 use crate::replica::reads::lease::DRIFT;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A number that is older than so many times `Timing::view_change` is no sign of life, even if it
@@ -31,7 +30,7 @@ pub(in crate::replica) struct Heard {
     at: Time,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The number of the primary's next message: the time since it began to lead, and never the
     /// same twice.
     pub(in crate::replica) fn next_sign(&mut self) -> LifeSign {

@@ -12,10 +12,9 @@ use crate::replica::Replica;
 use crate::replica::replica_set::ReplicaSet;
 use crate::replica::view_change::MAX_DOUBLINGS;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Asks the others whether they would support a view change. Nothing changes before f of them
     /// say yes.
     pub(in crate::replica) fn ask_pre_vote(&mut self) {

@@ -8,7 +8,6 @@ use crate::message::Receipt;
 use crate::replica::Replica;
 use crate::replica::durability::wait::Wait;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// A backup reports a wait for its disk from this length on, and again at this interval.
@@ -41,7 +40,7 @@ pub(in crate::replica) struct DiskSpeed {
     pub(in crate::replica) writing_until: Time,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// A promise, or a view's first log, has become durable. The core got no input since `since`.
     pub fn waited_for_disk(&mut self, since: Time, now: Time) {
         let waited = now.0.saturating_sub(since.0);

@@ -5,12 +5,11 @@ use alloc::string::String;
 use crate::effect::{MarkerWrite, Write};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// A disk that has had nothing to write for so long gets a probe.
 const IDLE_NS: u64 = 1_000_000_000;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether the disk has finished no write for seconds, so that this replica can't acknowledge.
     #[must_use]
     pub fn disk_is_stalled(&self) -> bool {

@@ -7,7 +7,6 @@ use crate::replica::Replica;
 use crate::replica::fast_path::delegation::OpClock;
 use crate::replica::normal::log_clock::{LossEvent, Setting};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// One op's time is at most so much later than the last one's, in milliseconds: 49 days. A message
 /// has only the lower half of each op's time.
@@ -100,7 +99,7 @@ fn difference(time: UnixTime, since: UnixTime) -> i64 {
     time.0.wrapping_sub(since.0).cast_signed()
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Takes the wall clock's time, and logs a step.
     pub(in crate::replica) fn read_wall_clock(&mut self, wall: UnixTime) {
         let step_ms = self.op_time.tell(self.now, wall);

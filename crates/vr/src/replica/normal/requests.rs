@@ -8,6 +8,7 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
+use crate::any_machine::AnyMachine;
 use crate::config::Limits;
 use crate::ids::{ClientId, LifeSign, OpNumber, RequestNumber, Time, Token, UnixTime};
 use crate::message::{Entry, Reply};
@@ -23,7 +24,6 @@ use crate::replica::scripts::resolving::needs_resolving;
 use crate::replica::sessions::by_client::ByClient;
 use crate::replica::state_transfer::pacing::Pace;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// The client that an answer goes to.
@@ -246,7 +246,7 @@ impl Primary {
         &mut self,
         mut left: usize,
         limits: &Limits,
-        machine: &impl StateMachine,
+        machine: &AnyMachine<'_>,
     ) -> Vec<Entry> {
         let mut batch: Vec<Entry> = Vec::with_capacity(self.queue.len().min(limits.batch_ops));
         while let Some(entry) = self.queue.front() {
@@ -295,7 +295,7 @@ fn registering(log: &Log, commit: OpNumber) -> BTreeSet<Token> {
     logged.map(|entry| Token(entry.request.0)).collect()
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     pub(in crate::replica) fn on_request(&mut self, asker: Asker, op: Payload) {
         let Asker {
             client, request, ..

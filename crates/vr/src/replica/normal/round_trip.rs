@@ -6,7 +6,6 @@
 use crate::MAX_REPLICAS;
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// A backup's round trip in nanoseconds; 0 before the first sample.
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -28,7 +27,7 @@ impl RoundTrip {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// After how many nanoseconds an undecided Prepare is sent again.
     pub(in crate::replica) fn resend_after(&self) -> u64 {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];

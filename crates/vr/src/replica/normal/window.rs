@@ -8,7 +8,6 @@ use crate::ids::Time;
 use crate::replica::Replica;
 use crate::replica::normal::round_trip::RoundTrip;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// The window is what was acknowledged in about so many nanoseconds. It grows while the round trip is shorter.
 const HORIZON: u64 = 250_000_000;
@@ -53,7 +52,7 @@ impl Window {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// How many bytes the next Prepare may have. `None`: the window is full.
     pub(in crate::replica) fn room_in_window(&self) -> Option<usize> {
         let (primary, limits) = (&self.primary, &self.config.limits);

@@ -10,7 +10,6 @@ use crate::replica::normal::requests::Asker;
 use crate::replica::reads::conflicts::Conflicts;
 use crate::replica::reads::holder::{Holder, Leased};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// What a read waits for.
@@ -56,7 +55,7 @@ pub struct ReadCounts {
     pub others: u64,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     pub(in crate::replica) fn follows_view(&self, view: View) -> bool {
         self.status == Status::Normal && !self.is_primary() && view == self.view
     }
@@ -150,7 +149,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Counts a read, unless it is the read index of another replica's clients.
     pub(in crate::replica) fn count_read(&mut self, op: &[u8], is_leased: bool) {
-        let count = u64::from(!self.machine.is_urgent(op));
+        let count = u64::from(!self.machine.classify(op).is_urgent);
         let (leased, others) = if is_leased { (count, 0) } else { (0, count) };
         self.count_reads(self.now, ReadCounts { leased, others });
     }

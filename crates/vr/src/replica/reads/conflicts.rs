@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use twox_hash::XxHash3_64;
 
+use crate::any_machine::AnyMachine;
 use crate::ids::{OpNumber, UnixTime};
 use crate::replica::log::Log;
 use crate::replica::scripts::resolving::is_request;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 const SLOTS: usize = 4096;
 
@@ -45,7 +45,7 @@ impl Conflicts {
         &mut self,
         log: &Log,
         commit: OpNumber,
-        machine: &impl StateMachine,
+        machine: &AnyMachine<'_>,
     ) {
         self.indexed = self.indexed.max(commit);
         for entry in log.entries_after(self.indexed) {

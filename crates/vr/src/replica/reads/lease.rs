@@ -19,12 +19,11 @@ use crate::replica::Replica;
 use crate::replica::adaptive::SyncRequest;
 use crate::replica::normal::requests::Asker;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// The part of a lease (one in so many) by which clocks may drift apart while it lasts.
 pub(in crate::replica) const DRIFT: u64 = 8;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Answers a read from this replica's own state if the lease holds. Otherwise the read goes
     /// through the log, and by that renews the lease. Reads leave no trace, so one that is asked
     /// again is answered again.
@@ -44,7 +43,7 @@ impl<S: StateMachine> Replica<S> {
         let is_leased = self.lease_holds() && self.leases_reads() && !is_sync;
         self.count_read(&op, is_leased);
         if is_leased {
-            if self.machine.is_urgent(&op) {
+            if self.machine.classify(&op).is_urgent {
                 self.announce_commit();
             }
             let result = self.machine.read_at(self.elapsed_at(self.now), &op);

@@ -4,7 +4,6 @@ use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{GetReadIndex, Prepare, ReadIndex, Receipt};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// Holders get a new commit number after so many nanoseconds, unless a Prepare has brought it.
 const COMMIT_DELAY: u64 = 300_000;
@@ -12,7 +11,7 @@ const COMMIT_DELAY: u64 = 300_000;
 /// A holder's receipt is late so many nanoseconds after a round trip.
 const RESEND_MARGIN: u64 = 1_000_000;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     pub(in crate::replica) fn leads_view(&self, view: View) -> bool {
         self.is_in_office() && view == self.view
     }

@@ -5,7 +5,6 @@ use crate::message::{Renew, RenewOk};
 use crate::replica::Replica;
 use crate::replica::reads::lease::DRIFT;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// A primary's renewals.
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -15,7 +14,7 @@ pub(in crate::replica) struct Renewals {
     pub(in crate::replica) after: LifeSign,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// When the lease relies on nothing newer than `Timing::renewal`.
     pub(in crate::replica) fn renewal_deadline(&self) -> Option<Time> {
         let timing = &self.config.timing;

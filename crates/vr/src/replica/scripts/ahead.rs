@@ -5,17 +5,17 @@
 
 use alloc::vec::Vec;
 
+use crate::core_machine::Step;
 use crate::ids::{ClientId, OpNumber, RequestNumber};
 use crate::message::Entry;
 use crate::replica::Replica;
 use crate::replica::scripts::resolving::is_request;
-use crate::state_machine::{StateMachine, Step};
 
 /// Most uncommitted entries that are applied for one request, and most bytes of them.
 const ENTRIES: u64 = 32;
 const BYTES: usize = 128 << 10;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The ops that replace `entry` as the log's next one. `None`: the earlier ops have to commit first.
     pub(in crate::replica) fn resolve_ahead(&mut self, entry: &Entry) -> Option<Vec<Vec<u8>>> {
         let last = self.log.op();

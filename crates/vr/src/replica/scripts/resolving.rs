@@ -4,12 +4,12 @@
 
 use alloc::vec::Vec;
 
+use crate::any_machine::AnyMachine;
 use crate::ids::{ClientId, OpNumber, Time};
 use crate::message::Entry;
 use crate::replica::Replica;
 use crate::replica::log::wire_bytes;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// How often a busy state machine is polled, in nanoseconds.
@@ -39,11 +39,11 @@ pub(in crate::replica) fn is_request(entry: &Entry) -> bool {
 }
 
 /// Whether the primary has to resolve this entry.
-pub(in crate::replica) fn needs_resolving(machine: &impl StateMachine, entry: &Entry) -> bool {
+pub(in crate::replica) fn needs_resolving(machine: &AnyMachine<'_>, entry: &Entry) -> bool {
     is_request(entry) && machine.needs_resolving(&entry.op)
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// The entries that replace the first queued request, once the state machine has them. It sees
     /// the state after the log's last op, and nothing is ordered in between. So the entries follow that
     /// op in every log that has them, and a request whose entries are lost is resolved again.

@@ -4,10 +4,9 @@
 
 use crate::ids::OpNumber;
 use crate::replica::Replica;
-use crate::state_machine::StateMachine;
 use crate::terms::Terms;
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether this replica, as a primary, answers reads under its lease.
     #[must_use]
     pub fn leases_reads(&self) -> bool {

@@ -15,7 +15,6 @@ use crate::replica::Replica;
 use crate::replica::normal::requests::Asker;
 use crate::replica::sessions::client_table::{Bounds, FULL_RETRY_MS, Room};
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::{Refused, Status};
 
 /// For how many classes the rate is known at a time. Beyond it, classes that ask for the first time
@@ -131,7 +130,7 @@ impl Registrations {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     pub(in crate::replica) fn on_register(&mut self, token: Token, class: QuotaClass) {
         let asker = Asker {
             client: ClientId::NOBODY,

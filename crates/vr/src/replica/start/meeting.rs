@@ -9,7 +9,6 @@ use crate::members::Members;
 use crate::message::{Hello, Message};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::terms::{BEGINS_WITH, Past, Terms};
 
@@ -46,7 +45,7 @@ impl Meeting {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Asks all other replicas, again at each retry.
     pub(in crate::replica) fn greet(&mut self) {
         self.meeting.questions = self.meeting.questions.saturating_add(1);

@@ -4,13 +4,12 @@
 use crate::effect::{MarkerWrite, Write};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::terms::Past;
 
 const OLD_COPY: &str =
     "the others saw more of this replica's log than its disk has: the disk is an old copy";
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     fn lacks_log_of(&self, past: Past) -> bool {
         past.log > (self.last_normal, self.log.op())
     }

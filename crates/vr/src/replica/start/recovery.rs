@@ -14,7 +14,6 @@ use crate::message::{LogEnd, Message, Recovery, RecoveryResponse};
 use crate::replica::Replica;
 use crate::replica::state_transfer::Purpose;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// After so many rounds in vain a warning tells people about it.
@@ -55,7 +54,7 @@ impl Recovering {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Asks anew, by a new nonce; the question leaves with the next tick, due at once.
     pub(in crate::replica) fn begin_recovery(&mut self) {
         self.abandon_transfer();

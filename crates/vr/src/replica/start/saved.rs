@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::any_machine::AnyMachine;
 use crate::config::{Config, Durability, Limits, Start, Timing};
 use crate::effect::Write;
 use crate::epoch::Epoch;
@@ -112,8 +113,9 @@ impl SavedState {
             durability: Durability::Memory,
             terms: None,
         };
+        let machine = AnyMachine::new(machine);
         let replica = Replica::begin_with(config, Start::New, self, machine, Time(0), Nonce(0))?;
-        Ok(replica.machine.snapshot())
+        replica.machine.snapshot().downcast()
     }
 
     /// Tells it from other states with the same last op.
@@ -149,7 +151,7 @@ impl SavedState {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether this replica has a log that it could take part with.
     #[must_use]
     pub fn has_state(&self) -> bool {

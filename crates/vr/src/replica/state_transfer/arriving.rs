@@ -5,7 +5,6 @@
 use crate::ids::{ReplicaId, Time};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// What a stream is bringing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -16,7 +15,7 @@ pub enum Arriving {
     State,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Bytes have come on the stream from another replica. This only postpones requests, so it has no effects.
     pub fn hear_stream(&mut self, now: Time, from: ReplicaId, what: Arriving) {
         if let Some(peer) = self.peers.get_mut(from.index())

@@ -21,6 +21,7 @@ use core::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 
+use crate::any_machine::{AnyMachine, AnySnapshot};
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, UnixTime};
 use crate::pieces::{Joined, Pieces};
@@ -30,28 +31,28 @@ use crate::replica::log::Log;
 use crate::replica::normal::log_clock::{LogClock, LogTimes, Settings};
 use crate::replica::sessions::client_table::{ClientTable, Sessions};
 use crate::rules::{Rule, kept};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::RestoreError;
 
 /// The content of a checkpoint, with a snapshot `P` of the state machine.
-pub(in crate::replica) type Content<P> = Joined<Vec<u8>, Joined<Sessions, P>>;
+pub(in crate::replica) type Content = Joined<Vec<u8>, Joined<Sessions, AnySnapshot>>;
 
 /// The content to which the received pieces of a checkpoint are added.
-pub(in crate::replica) fn empty_content<S: StateMachine>(machine: &S) -> Content<S::Snapshot> {
+pub(in crate::replica) fn empty_content(machine: &AnyMachine<'_>) -> Content {
     Joined::empty_with(Joined::empty_with(machine.empty_snapshot()))
 }
 
 /// A checkpoint. Clones share its content.
 #[derive(Clone, Debug)]
-pub(in crate::replica) struct Checkpoint<P> {
+pub(in crate::replica) struct Checkpoint {
     pub(in crate::replica) op: OpNumber,
     pub(in crate::replica) log_digest: Digest,
     /// That of the content.
     pub(in crate::replica) digest: Digest,
-    pub(in crate::replica) content: Arc<Content<P>>,
+    pub(in crate::replica) content: Arc<Content>,
 }
 
 /// The digests stand for the content.
-impl<P> Hash for Checkpoint<P> {
+impl Hash for Checkpoint {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.op, self.log_digest, self.digest).hash(state);
     }
@@ -81,14 +82,14 @@ struct Front {
     time: UnixTime,
 }
 
-impl<P: Pieces> Checkpoint<P> {
+impl Checkpoint {
     fn new(
         op: OpNumber,
         log_digest: Digest,
         clock: LogClock,
         sessions: Sessions,
-        state: P,
-    ) -> Checkpoint<P> {
+        state: AnySnapshot,
+    ) -> Checkpoint {
         let front = |version| Front {
             version,
             op,
@@ -113,7 +114,10 @@ impl<P: Pieces> Checkpoint<P> {
     }
 
     /// A checkpoint of disk format 1. Its sessions are dropped: their clients speak wire protocol 1.
-    pub(in crate::replica) fn migrated(stored: &StoredCheckpoint, state: P) -> Checkpoint<P> {
+    pub(in crate::replica) fn migrated(
+        stored: &StoredCheckpoint,
+        state: AnySnapshot,
+    ) -> Checkpoint {
         let sessions = Sessions::default();
         Checkpoint::new(
             stored.op,
@@ -140,7 +144,7 @@ impl<P: Pieces> Checkpoint<P> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether a checkpoint follows the op that was just executed. Every replica decides the same.
     pub(in crate::replica) fn checkpoint_is_due(&self) -> bool {
         let limits = &self.config.limits;
@@ -175,7 +179,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// A checkpoint at the commit number.
-    pub(in crate::replica) fn checkpoint_of_now(&self) -> Checkpoint<S::Snapshot> {
+    pub(in crate::replica) fn checkpoint_of_now(&self) -> Checkpoint {
         let log_digest = self
             .log
             .digest_at(self.commit)
@@ -227,7 +231,7 @@ impl<S: StateMachine> Replica<S> {
     /// changed.
     pub(in crate::replica) fn restore_checkpoint(
         &mut self,
-        checkpoint: Checkpoint<S::Snapshot>,
+        checkpoint: Checkpoint,
     ) -> Result<(), RestoreError> {
         assert!(
             checkpoint.op > self.commit,
@@ -258,7 +262,7 @@ impl<S: StateMachine> Replica<S> {
     /// Replaces state, table and clocks by a checkpoint's. On an error nothing has changed.
     pub(in crate::replica) fn restore_state(
         &mut self,
-        checkpoint: &Checkpoint<S::Snapshot>,
+        checkpoint: &Checkpoint,
     ) -> Result<(), RestoreError> {
         let (front, content) = checkpoint.content.both();
         let (sessions, state) = content.both();
@@ -351,7 +355,7 @@ mod tests {
             );
         }
         let log_digest = Digest(0x0123_4567);
-        let state = b"state".to_vec();
+        let state = AnySnapshot::new(b"state".to_vec());
         let checkpoint = Checkpoint::new(
             OpNumber(300),
             log_digest,

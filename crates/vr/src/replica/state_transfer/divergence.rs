@@ -12,7 +12,6 @@ use crate::message::{Hello, StateDigests};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::{Divergence, Status};
 
 /// How many samples a replica keeps and reports.
@@ -56,7 +55,7 @@ impl Comparison {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether a majority agrees on another state than this replica's.
     pub(in crate::replica) fn is_outvoted(&self) -> bool {
         !self.comparison.outvoted_by.is_empty()

@@ -9,7 +9,6 @@ use crate::replica::Replica;
 use crate::replica::log::wire_bytes;
 use crate::replica::replica_set::ReplicaSet;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// For so many nanoseconds after a request for a checkpoint, silence means that the rest comes from another replica.
 const FETCHES_ELSEWHERE: u64 = 600_000_000_000;
@@ -97,7 +96,7 @@ impl Follower {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Pauses the backups that lag, and returns those that don't get the next Prepare.
     pub(in crate::replica) fn left_out(&mut self, is_long: bool) -> ReplicaSet {
         let timing = &self.config.timing;

@@ -14,7 +14,6 @@ use crate::ids::{Nonce, OpNumber, ReplicaId, Time};
 use crate::message::{Entry, LogEnd, at_once};
 use crate::replica::Replica;
 use crate::replica::log::chain;
-use crate::state_machine::StateMachine;
 
 /// For how long the log is kept for a silent reader, in nanoseconds.
 const TIMEOUT: u64 = 60_000_000_000;
@@ -87,7 +86,7 @@ pub struct LogReply {
     pub chunk: Option<LogChunk>,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Keeps the log after `durable` for a reader, and gives it the entries after `after`.
     pub(in crate::replica) fn read_log(
         &mut self,

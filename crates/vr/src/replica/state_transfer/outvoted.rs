@@ -9,7 +9,6 @@ use crate::message::{Entry, LogEnd};
 use crate::replica::Replica;
 use crate::replica::log::chain;
 use crate::replica::start::saved::Tail;
-use crate::state_machine::StateMachine;
 
 /// What is saved of the present state.
 #[derive(Clone, Debug, Default, Hash)]
@@ -38,7 +37,7 @@ impl OutvotedFile {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Has the driver save the state, unless it has it already. Returns whether the file is durable.
     pub(in crate::replica) fn save_outvoted(&mut self) -> bool {
         // Without an op there is no write to lose.

@@ -14,7 +14,6 @@ use crate::replica::Replica;
 use crate::replica::log::wire_bytes;
 use crate::replica::state_transfer::state_source::PATIENCE;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// After so many retries without progress a peer counts as silent.
 const SILENT: u64 = 4;
@@ -61,7 +60,7 @@ fn share(whole: i64, part: u64, of: u64) -> i64 {
     signed(i128::from(whole) * i128::from(part.min(of)) / i128::from(of.max(1)))
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     fn log_bound(&self) -> i64 {
         signed(self.retained_bytes().1).min(i64::MAX / 4)
     }

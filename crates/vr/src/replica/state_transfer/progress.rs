@@ -5,7 +5,6 @@ use alloc::string::String;
 use crate::ids::{OpNumber, Time};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 const SECOND: u64 = 1_000_000_000;
@@ -28,7 +27,7 @@ pub(in crate::replica) struct Progress {
     is_repeated: bool,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Whether this is a normal backup that has rejoined or fallen far behind, and may still lack
     /// committed ops.
     #[must_use]

@@ -13,7 +13,6 @@ use crate::ids::{Nonce, OpNumber, Time};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// For how long a checkpoint is kept for a reader that says nothing, in nanoseconds.
@@ -25,22 +24,22 @@ const DISPLACED_AFTER: u64 = 2_500_000_000;
 
 /// A reader, and the checkpoint that is kept for it.
 #[derive(Clone, Debug)]
-pub(in crate::replica) struct Reader<P> {
+pub(in crate::replica) struct Reader {
     name: Nonce,
-    checkpoint: Checkpoint<P>,
+    checkpoint: Checkpoint,
     /// The encoded log after the checkpoint, if the reader wants it.
     tail: Arc<[u8]>,
     /// When it last asked.
     asked: Time,
 }
 
-impl<P> Hash for Reader<P> {
+impl Hash for Reader {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.name, &self.checkpoint, self.asked).hash(state);
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Keeps a checkpoint for a reader, unless there is one already. It has everything up to `from`.
     pub(in crate::replica) fn begin_reading(&mut self, name: Nonce, from: OpNumber) -> GroupReply {
         let commit = self.commit;

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 use crate::replica::leadership::leaving::Leaving;
 use crate::replica::state_transfer::checkpoint::{Checkpoint, empty_content};
 use crate::rules::{Rule, kept};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::state_machine::RestoreError;
 use crate::status::Status;
 
 /// A source that doesn't answer so many requests in a row is given up.
@@ -27,8 +27,8 @@ const MAX_DOUBLINGS: u64 = 6;
 
 /// A replica's repairs.
 #[derive(Clone, Debug, Hash)]
-pub(in crate::replica) struct Repairs<P: Pieces> {
-    current: Option<Repair<P>>,
+pub(in crate::replica) struct Repairs {
+    current: Option<Repair>,
     /// No repair starts before this time.
     next_at: Time,
     /// How many were started. Sources take turns.
@@ -39,24 +39,24 @@ pub(in crate::replica) struct Repairs<P: Pieces> {
 
 /// A repair under way.
 #[derive(Clone, Debug)]
-struct Repair<P> {
+struct Repair {
     from: ReplicaId,
     nonce: Nonce,
     /// The op of the checkpoint; before its first chunk, the lowest that it may have.
     op: OpNumber,
     /// What has come of it, and how many bytes all of it has.
-    fetched: Option<(Checkpoint<P>, u64)>,
+    fetched: Option<(Checkpoint, u64)>,
     attempts: u32,
     again_at: Time,
 }
 
-impl<P: Pieces> Hash for Repair<P> {
+impl Hash for Repair {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.from, self.nonce, self.op, &self.fetched, self.offset()).hash(state);
     }
 }
 
-impl<P: Pieces> Repair<P> {
+impl Repair {
     fn offset(&self) -> u64 {
         self.fetched.as_ref().map_or(0, |(it, _)| it.length())
     }
@@ -67,8 +67,8 @@ impl<P: Pieces> Repair<P> {
     }
 }
 
-impl<P: Pieces> Repairs<P> {
-    pub(in crate::replica) fn new() -> Repairs<P> {
+impl Repairs {
+    pub(in crate::replica) fn new() -> Repairs {
         Repairs {
             current: None,
             next_at: Time(0),
@@ -98,7 +98,7 @@ impl<P: Pieces> Repairs<P> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// A primary that is outvoted hands over. Returns whether it does so now.
     pub(in crate::replica) fn hands_over_if_outvoted(&mut self) -> bool {
         self.outvoted_file.served_up_to(self.commit);
@@ -125,7 +125,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let commit = self.commit;
-        let ready = |repair: &mut Repair<S::Snapshot>| repair.is_whole() && repair.op <= commit;
+        let ready = |repair: &mut Repair| repair.is_whole() && repair.op <= commit;
         if let Some(repair) = self.repairs.current.take_if(ready) {
             return self.finish_repair(repair);
         }
@@ -216,7 +216,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn finish_repair(&mut self, repair: Repair<S::Snapshot>) {
+    fn finish_repair(&mut self, repair: Repair) {
         let (checkpoint, _) = repair.fetched.expect("it is whole");
         let (from, op) = (repair.from, checkpoint.op);
         let restored = if checkpoint.content.digest() != checkpoint.digest {

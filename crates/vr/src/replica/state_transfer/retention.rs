@@ -5,7 +5,6 @@ use crate::ids::{OpNumber, Time};
 use crate::replica::Replica;
 use crate::replica::durability::stored::StoredCheckpoint;
 use crate::replica::log::wire_bytes;
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// The parts of a memory limit that are for the log: as a rule, for a peer that fetches the state, and for
@@ -43,7 +42,7 @@ pub(in crate::replica) struct Aging {
     pub(in crate::replica) state_bytes: u64,
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     fn share_of_memory(&self, part: u64) -> Option<usize> {
         let limit = self.machine.stored_settings()?.memory_limit?;
         usize::try_from(limit / part).ok()

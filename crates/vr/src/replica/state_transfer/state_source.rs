@@ -12,7 +12,6 @@ use crate::replica::Replica;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
 use crate::replica::state_transfer::pacing::MOST_INSTALL_NS;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 use crate::status::Status;
 
 /// For how many retries state is kept for a peer that was fetching it and makes no progress.
@@ -98,7 +97,7 @@ impl Chunks {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// How many bytes the answer may have. The answer to a repeated question fits one packet, and
     /// the next ones are twice as long each time. A longer answer is many packets, and lost ones
     /// are repaired below the core. But if the answer didn't come in all the time until the
@@ -140,10 +139,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The peers that make progress in fetching state, and their questions. `or_install`: also those that may be installing it.
-    fn fetches(
-        &self,
-        or_install: bool,
-    ) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_, S> {
+    fn fetches(&self, or_install: bool) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_> {
         let patience = self.config.timing.retry.saturating_mul(PATIENCE);
         let now = self.now;
         self.others().filter_map(move |other| {
@@ -195,7 +191,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// A later checkpoint was taken than `before`, which stays while a peer fetches it. At most one
     /// earlier checkpoint stays, so a peer that begins meanwhile gets that one too.
-    pub(in crate::replica) fn pin(&mut self, before: Option<Checkpoint<S::Snapshot>>) {
+    pub(in crate::replica) fn pin(&mut self, before: Option<Checkpoint>) {
         self.release_pinned();
         if self.pinned.is_none() {
             self.pinned = before.filter(|before| self.is_being_fetched(before.op));
@@ -380,12 +376,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// The checkpoint that was asked for, and the offset in it. If it isn't here, a later one from
     /// its beginning, which is taken if there is none.
-    fn checkpoint_to_show(
-        &mut self,
-        wanted: Option<(OpNumber, u64)>,
-    ) -> Option<(Checkpoint<S::Snapshot>, u64)> {
+    fn checkpoint_to_show(&mut self, wanted: Option<(OpNumber, u64)>) -> Option<(Checkpoint, u64)> {
         let least = wanted.map_or(self.settings_since(), |(op, _)| op);
-        let is_kept = |checkpoint: &Checkpoint<S::Snapshot>| checkpoint.op >= least;
+        let is_kept = |checkpoint: &Checkpoint| checkpoint.op >= least;
         if !self.checkpoint.iter().chain(&self.pinned).any(is_kept) {
             self.keep_checkpoint();
         }
@@ -395,7 +388,7 @@ impl<S: StateMachine> Replica<S> {
         {
             return Some((checkpoint.clone(), offset));
         }
-        let later = |checkpoint: &&Checkpoint<S::Snapshot>| checkpoint.op >= least;
+        let later = |checkpoint: &&Checkpoint| checkpoint.op >= least;
         let checkpoint = kept().filter(later).min_by_key(|checkpoint| checkpoint.op);
         checkpoint.map(|checkpoint| (checkpoint.clone(), 0))
     }

@@ -12,7 +12,6 @@ use crate::message::Reply;
 use crate::replica::Replica;
 use crate::replica::normal::requests::Asker;
 use crate::rules::{Rule, kept};
-use crate::state_machine::StateMachine;
 
 /// How many questions are remembered. Beyond it the oldest are forgotten, and their clients ask
 /// again by themselves.
@@ -22,7 +21,7 @@ pub const SENT_AWAY: usize = 1024;
 #[derive(Clone, Debug, Default, Hash)]
 pub(in crate::replica) struct SentAway(VecDeque<(Time, Asker)>);
 
-impl<S: StateMachine> Replica<S> {
+impl Replica<'_> {
     /// Tells a client to ask elsewhere, and remembers it.
     pub(in crate::replica) fn send_away(&mut self, asker: Asker, reply: Reply) {
         let SentAway(asked) = &mut self.sent_away;

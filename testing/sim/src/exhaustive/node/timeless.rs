@@ -23,7 +23,6 @@ use super::log_disk::{LogDisk, WRITTEN};
 use crate::checks::{Rule, Violation, acks, durable, promises};
 use crate::exhaustive::choices::Choices;
 use crate::exhaustive::memory::{Armed, Shared};
-use crate::exhaustive::sequence::Sequence;
 
 pub(super) const STOPS: Rule = Rule {
     name: "the driver never has to stop",
@@ -165,7 +164,7 @@ impl Clock for Timeless<'_> {
     }
 }
 
-impl Network<Sequence> for Timeless<'_> {
+impl Network for Timeless<'_> {
     fn receive(&mut self) -> Result<usize, Ended> {
         Ok(usize::from(self.received.is_some()))
     }
@@ -197,11 +196,7 @@ impl Network<Sequence> for Timeless<'_> {
         std::mem::take(&mut self.waiting)
     }
 
-    fn answer_status(
-        &mut self,
-        _driver: &Driver<Sequence>,
-        _nonce: Nonce,
-    ) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, _driver: &Driver<'_>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
         unreachable!("nobody asks here")
     }
 
@@ -298,10 +293,10 @@ impl Kernel for Timeless<'_> {
     }
 }
 
-impl Observer<Sequence> for Timeless<'_> {
+impl Observer for Timeless<'_> {
     fn note(&mut self, _note: Note) {}
 
-    fn before(&mut self, driver: &Driver<Sequence>, effect: &Effect) -> Result<(), Ended> {
+    fn before(&mut self, driver: &Driver<'_>, effect: &Effect) -> Result<(), Ended> {
         self.making.unbroken()?;
         let index = driver.door().index();
         match effect {
@@ -361,7 +356,7 @@ impl Observer<Sequence> for Timeless<'_> {
         Ok(())
     }
 
-    fn saw(&mut self, driver: &Driver<Sequence>, what: Happened<'_>) {
+    fn saw(&mut self, driver: &Driver<'_>, what: Happened<'_>) {
         match what {
             Happened::Given(_) => self.making.before = Some(driver.core().snapshot()),
             Happened::Stepped => self.stepped(driver),
@@ -404,7 +399,7 @@ impl Timeless<'_> {
     }
 
     /// Notes the changes that the core made in this step.
-    fn stepped(&mut self, driver: &Driver<Sequence>) {
+    fn stepped(&mut self, driver: &Driver<'_>) {
         let Some(before) = self.making.before.take() else {
             return;
         };
@@ -450,7 +445,7 @@ impl Timeless<'_> {
 }
 
 /// The digests of ops 1 to `end`; 0 for those that a checkpoint covers.
-fn digests(driver: &Driver<Sequence>, end: OpNumber) -> Vec<u64> {
+fn digests(driver: &Driver<'_>, end: OpNumber) -> Vec<u64> {
     let digest = |op| driver.core().log_digest_at(OpNumber(op));
     (1..=end.0)
         .map(|op| digest(op).map_or(0, |digest| digest.0))

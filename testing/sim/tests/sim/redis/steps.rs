@@ -14,12 +14,10 @@ use electrode_redis_server::{Front, Machine, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Service, Started, Store, run_service};
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::{Kv, level};
-use electrode_vr::state_machine::Step;
-use electrode_vr::{
-    ClientId, Context, OpNumber, RestoreError, StateMachine, StoredSettings, Time, UnixTime,
-};
+use electrode_vr::{ClientId, Context, OpNumber, StateMachine, Time, UnixTime};
 
-use super::{Counts, MS, delegate_to_machine, flags_of, run_seeds};
+use super::observed::{Apply, Observed, Observer};
+use super::{Counts, MS, flags_of, run_seeds};
 
 const BOUND: u64 = 5 * MS;
 const CLIENTS: usize = 10_000;
@@ -143,11 +141,7 @@ impl Service for Steps {
             steps: self.clone(),
         };
         (self.0.borrow_mut().servers).insert(started.replica, server.sockets.clone());
-        let store = MeteredStore {
-            machine,
-            steps: self,
-        };
-        (Rc::new(RefCell::new(store)), Box::new(server))
+        (Observed::store(machine, self), Box::new(server))
     }
 
     fn tick(&self, now: u64, finishes: bool) -> bool {
@@ -165,20 +159,10 @@ impl Service for Steps {
     }
 }
 
-struct MeteredStore {
-    machine: Machine,
-    steps: Rc<Steps>,
-}
-
-impl StateMachine for MeteredStore {
-    type Snapshot = Kv;
-
-    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        self.steps
-            .measure("an op", || self.machine.apply(context, op))
+impl Observer for Rc<Steps> {
+    fn around(&self, machine: &mut Machine, _: &Context, _: &[u8], apply: Apply<'_>) -> Vec<u8> {
+        self.measure("an op", || apply(machine))
     }
-
-    delegate_to_machine!();
 }
 
 /// A server whose clock advances with its work, so that its budgets apply.

@@ -46,7 +46,7 @@ impl<S: StateMachine> Previous for S {
     }
 
     fn load(&mut self, image: &Image) -> Result<(), RestoreError> {
-        let mut snapshot = self.empty_snapshot();
+        let mut snapshot = <Self as StateMachine>::Snapshot::default();
         if !image.bytes.is_empty() {
             snapshot.add(&image.bytes)?;
         }

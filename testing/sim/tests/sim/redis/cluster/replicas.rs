@@ -16,13 +16,11 @@ use electrode_store::Kv;
 use electrode_store::batch::{Header, Kind};
 use electrode_store::cluster::{Op, Shard};
 use electrode_store::pipeline::take;
-use electrode_vr::state_machine::Step;
-use electrode_vr::{
-    Context, MAX_REPLICAS, ReplicaId, Reply, RestoreError, StateMachine, StoredSettings, Time,
-};
+use electrode_vr::{Context, MAX_REPLICAS, ReplicaId, Reply, Time};
 use electrode_wire::{ReplyRef, ReplyView};
 
 use super::{MS, Shared};
+use crate::redis::observed::{Apply, Observed, Observer};
 
 /// A command's timeout. The cluster's other times are shares of it.
 const TIMEOUT: u64 = 700 * MS;
@@ -82,11 +80,7 @@ impl Service for Group {
             process,
         };
         (
-            Rc::new(RefCell::new(Watched {
-                machine,
-                shard,
-                shared,
-            })),
+            Observed::store(machine, Watched { shard, shared }),
             Box::new(attached),
         )
     }
@@ -199,19 +193,22 @@ impl Port for Attached {
     }
 }
 
-/// The shipped state machine, with a look at the cluster's state after each of its ops.
+/// A look at the cluster's state after each of its ops.
 struct Watched {
-    machine: Machine,
     shard: Shard,
     shared: Rc<Shared>,
 }
 
-impl StateMachine for Watched {
-    type Snapshot = Kv;
-
-    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        let result = self.machine.apply(context, op);
-        let store = self.machine.store();
+impl Observer for Watched {
+    fn around(
+        &self,
+        machine: &mut Machine,
+        context: &Context,
+        op: &[u8],
+        apply: Apply<'_>,
+    ) -> Vec<u8> {
+        let result = apply(machine);
+        let store = machine.store();
         if let Some(((_, body), cluster)) = Header::read(op)
             .filter(|it| it.0.kind == Kind::Cluster)
             .zip(store.cluster())
@@ -237,6 +234,4 @@ impl StateMachine for Watched {
         }
         result
     }
-
-    crate::redis::delegate_to_machine!();
 }
