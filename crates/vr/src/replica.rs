@@ -15,6 +15,7 @@ mod log;
 mod model;
 pub(crate) mod normal;
 mod output;
+mod peer;
 mod reads;
 mod replica_set;
 mod scripts;
@@ -32,8 +33,7 @@ use crate::config::{Config, Durability, Start};
 use crate::effect::{Effect, FastPathEvent, Input, Note, Promise};
 use crate::epoch::Epoch;
 use crate::ids::{
-    ClientId, Digest, GroupId, LifeSign, Nonce, OpNumber, ReplicaId, RequestNumber, Time, Token,
-    View,
+    ClientId, Digest, GroupId, Nonce, OpNumber, ReplicaId, RequestNumber, Time, Token, View,
 };
 use crate::members::Members;
 use crate::message::{Bootstrap, Hello, HelloOk, Message};
@@ -41,23 +41,22 @@ use crate::pieces::Pieces;
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::status::{Role, Snapshot, Status};
-use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past};
 
 use durability::Disk;
 pub use durability::stored;
 use durability::stored::StoredCheckpoint;
 pub use fast_path::delegation;
 use fast_path::{Fast, Held};
-use leadership::bad_path::Plainly;
-use leadership::doubt::Jitter;
+use leadership::detector::Detector;
 use log::Log;
 use normal::log_clock::LogClock;
 use normal::op_time::OpTime;
 use normal::requests::{Asker, Primary};
-use normal::round_trip::RoundTrip;
 use output::Output;
+use peer::Peer;
 use reads::backup_reads::BackupReads;
 pub use reads::backup_reads::ReadCounts;
+use reads::binding::Binding;
 pub use reads::conflicts::Conflicts;
 pub use reads::holder::Leased;
 use sessions::client_table::ClientTable;
@@ -69,13 +68,12 @@ pub use start::saved;
 pub use state_transfer::arriving::Arriving;
 use state_transfer::checkpoint::Checkpoint;
 use state_transfer::divergence::Comparison;
-use state_transfer::follower::Follower;
+use state_transfer::fetcher::Fetcher;
+use state_transfer::kept::Checkpoints;
+use state_transfer::lag::Lag;
 use state_transfer::outvoted::OutvotedFile;
-use state_transfer::progress::Progress;
 use state_transfer::reader::Reader;
 use state_transfer::repair::Repairs;
-use state_transfer::state_source::Shown;
-use state_transfer::{Obstacle, Partial, Transfer};
 use view_change::ViewChange;
 pub use view_change::sent_away;
 use view_change::sent_away::SentAway;
@@ -86,66 +84,6 @@ const VIEW_LIMIT: u64 = 1 << 62;
 
 /// The longest time between two ticks, in nanoseconds.
 const TICK_PERIOD: u64 = 1_000_000_000;
-
-/// This replica's knowledge of another one. Its own entry is unused.
-#[derive(Clone, Copy, Debug, Default, Hash)]
-struct Peer {
-    /// When it was last heard, by socket or kernel.
-    heard: Time,
-    /// The highest of this primary's signs of life that it echoed; 0 for none of this view.
-    echo: LifeSign,
-    /// When this primary gave the first sign that it hasn't echoed.
-    unanswered: Option<Time>,
-    round_trip: RoundTrip,
-    /// The highest op that it acknowledged in this view.
-    acked: OpNumber,
-    /// The highest op for which it gave a receipt in this view.
-    received: OpNumber,
-    /// When it last said that it was recovering, unless it said something else since.
-    recovering: Option<Time>,
-    /// Its latest Hello's nonce.
-    hello: Option<Nonce>,
-    /// Its Hello's nonce when this replica bootstrapped the group with it.
-    bootstrapped: Option<Nonce>,
-    /// Whether it showed that it is in this primary's view.
-    joined: bool,
-    follower: Follower,
-    /// What its stream has last brought, and until when that counts.
-    arriving: Option<(Arriving, Time)>,
-    /// Its latest question for state.
-    shown: Option<Shown>,
-    /// For how long it gets plain messages beside the kernel's copies.
-    plainly: Plainly,
-    /// The promise and the log that it has shown.
-    past: Past,
-    /// When it was last told of this epoch.
-    told: Option<Time>,
-    /// The highest level of operations that its release knows. `None`: it hasn't said so, or its
-    /// release has no epochs.
-    level: Option<u32>,
-    /// The highest level at which it can begin a group, by its latest Hello.
-    founding_level: u32,
-    /// Whether its release knows incarnations. `None`: it hasn't reported its settings.
-    knows_incarnations: Option<bool>,
-    /// Whether its release compares state digests. `None`: it hasn't sent its settings.
-    compares: Option<bool>,
-    /// Whether its release knows read indexes and renewals; likewise.
-    knows_leases: Option<bool>,
-    /// Whether its release knows adaptive durability; likewise.
-    knows_receipts: Option<bool>,
-    /// Whether it has said that it is in memory mode. Its acknowledgements then say nothing about a disk.
-    is_in_memory: bool,
-    /// The last renewal of this view between it and this replica.
-    renewed: LifeSign,
-    slow: leadership::slow_disks::SlowReport,
-}
-
-impl Peer {
-    /// The highest op that it has had in this view, on disk or not.
-    fn holds(&self) -> OpNumber {
-        self.acked.max(self.received)
-    }
-}
 
 /// One replica.
 #[derive(Clone, Debug, Hash)]
@@ -193,21 +131,15 @@ pub struct Replica<'m> {
     fetched_to: OpNumber,
     table: ClientTable,
     registrations: Registrations,
-    /// The latest checkpoint, while a peer fetches it.
-    checkpoint: Option<Checkpoint>,
-    /// The op at which a checkpoint was last due, or restored.
-    checkpointed: OpNumber,
-    /// Bytes of the entries executed since then.
-    unsaved_bytes: usize,
+    checkpoints: Checkpoints,
     aging: state_transfer::retention::Aging,
-    /// An earlier checkpoint that a peer is fetching. The log reaches back to it.
-    pinned: Option<Checkpoint>,
     /// An operator's tool that reads the state.
     reader: Option<Reader>,
     log_readers: state_transfer::log_readers::LogReaders,
     peers: Vec<Peer>,
     primary: Primary,
     reads: BackupReads,
+    binding: Binding,
     read_counts: ReadCounts,
     /// Whether its process is about to end.
     is_stopping: bool,
@@ -218,22 +150,10 @@ pub struct Replica<'m> {
     /// Prepares that wait for the ones before them, by first op; at most all that can be in flight.
     early: BTreeMap<OpNumber, Held>,
     view_change: ViewChange,
-    jitter: Jitter,
+    detector: Detector,
     contact: leadership::contact::Contact,
-    /// The latest sign of life of a primary.
-    heard_of: Option<leadership::life::Heard>,
-    transfer: Option<Transfer>,
-    /// The nanoseconds until the first answer of the last transfer.
-    state_round_trip: u64,
-    /// The part of a checkpoint that an earlier transfer fetched.
-    fetched: Option<Partial>,
-    /// Why fetching state makes no progress.
-    obstacle: Option<Obstacle>,
-    progress: Option<Progress>,
-    /// Its log is from a disk or a transfer, and no commit number has shown yet that it is current.
-    rejoins: bool,
-    /// A committed op that its log lacks, and when it learned of it.
-    lacks: Option<(OpNumber, Time)>,
+    fetcher: Fetcher,
+    lag: Lag,
     comparison: Comparison,
     outvoted_file: OutvotedFile,
     repairs: Repairs,
@@ -243,10 +163,6 @@ pub struct Replica<'m> {
     fast: Fast,
     /// How often this replica resigned for want of progress since it last made any.
     abdications: u32,
-    /// Until then this replica is bound by its acknowledgements, and joins no newer view (rule 15).
-    bound_until: Time,
-    /// The last op that it acknowledged in this view, if any.
-    acknowledged: Option<OpNumber>,
     /// Last normal view, promised view and commit number so far. None of them may ever fall.
     floor: (View, View, OpNumber),
 }
@@ -306,32 +222,24 @@ impl<'m> Replica<'m> {
             fetched_to: OpNumber(0),
             table: ClientTable::default(),
             registrations: Registrations::default(),
-            checkpoint: None,
-            checkpointed: OpNumber(0),
-            unsaved_bytes: 0,
+            checkpoints: Checkpoints::default(),
             aging: state_transfer::retention::Aging::default(),
-            pinned: None,
             reader: None,
             log_readers: Default::default(),
             peers: members.each(Peer::default()),
             primary: Primary::default(),
             reads: BackupReads::default(),
+            binding: Binding::default(),
             read_counts: ReadCounts::default(),
             is_stopping: false,
             declines_receipts: false,
             sent_away: SentAway::default(),
             early: BTreeMap::new(),
             view_change: ViewChange::new(members),
-            jitter: Jitter::default(),
+            detector: Detector::default(),
             contact: leadership::contact::Contact::default(),
-            heard_of: None,
-            transfer: None,
-            state_round_trip: 0,
-            fetched: None,
-            obstacle: None,
-            progress: None,
-            rejoins: false,
-            lacks: None,
+            fetcher: Fetcher::default(),
+            lag: Lag::default(),
             comparison: Comparison::default(),
             outvoted_file: OutvotedFile::default(),
             repairs: Repairs::new(),
@@ -340,17 +248,15 @@ impl<'m> Replica<'m> {
             meeting: Meeting::new(members, config.terms.as_ref()),
             fast: Fast::Disarmed,
             abdications: 0,
-            // The replica doesn't know what it acknowledged before its process ended. But that was
-            // before now.
-            bound_until: match start {
-                Start::Recover(_) => now.plus(config.timing.lease),
-                Start::New | Start::Bootstrap(_) => Time(0),
-            },
-            acknowledged: None,
             floor: (View(0), promise.view, OpNumber(0)),
             config,
         };
         if matches!(start, Start::Recover(_)) {
+            // The replica doesn't know what it acknowledged before its process ended. But that was
+            // before now.
+            replica
+                .binding
+                .extend(now.plus(replica.config.timing.lease));
             replica.status = Status::Recovering;
             replica.begin_recovery();
         }
@@ -394,7 +300,11 @@ impl<'m> Replica<'m> {
             Status::Normal => Some(self.doubt_deadline()),
             Status::Removed => Some(self.view_change.again_at),
         };
-        let transfer = self.transfer.as_ref().map(|transfer| transfer.again_at);
+        let transfer = self
+            .fetcher
+            .transfer
+            .as_ref()
+            .map(|transfer| transfer.again_at);
         // Traffic puts the other timers off, for ever if all goes well.
         let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
         let regular = self.op_time.told_at.plus(period);
@@ -434,7 +344,7 @@ impl<'m> Replica<'m> {
                 .expect("the commit number is in the log"),
             state_bytes: state.length(),
             state_digest: state.digest(),
-            checkpoint: self.checkpointed,
+            checkpoint: self.checkpoints.last_due(),
             log_entries: self.log.entries(),
             log_bytes: self.log.bytes(),
             sessions: self.table.len(),
@@ -497,7 +407,7 @@ impl<'m> Replica<'m> {
     /// flush or for 32 KiB of later ops.
     #[must_use]
     pub fn checkpoint(&self) -> Option<StoredCheckpoint> {
-        self.checkpoint.as_ref().map(Checkpoint::stored)
+        self.checkpoints.latest().map(Checkpoint::stored)
     }
 
     /// The highest view that this replica promised. Its disk has to hold it.
@@ -604,13 +514,7 @@ impl<'m> Replica<'m> {
         | Message::HelloOk(HelloOk { terms, .. })
         | Message::Bootstrap(Bootstrap { terms, .. }) = message
         {
-            peer.level = terms.level();
-            peer.knows_incarnations = Some(terms.has(INCARNATIONS));
-            peer.compares = Some(terms.has(DIGESTS));
-            peer.knows_leases = Some(terms.has(LEASES));
-            // One release has brought both.
-            peer.knows_receipts = Some(terms.has(FOUNDS));
-            peer.is_in_memory = terms.has(IN_MEMORY);
+            peer.on_terms(terms);
         }
         match message {
             Message::Recovery(_) => {
@@ -746,22 +650,15 @@ impl<'m> Replica<'m> {
         self.status = Status::Normal;
         self.view = view;
         self.last_normal = view;
-        self.acknowledged = None;
+        self.binding.enter_view();
         (self.disk.is_unverified, self.disk.verified_at) = (false, None);
         if self.outvoted_file.lost.take().is_some() {
             self.disk.committed = None;
         }
         // This log is the view's, so no older state has to be fetched any more.
-        self.end_transfer();
-        for peer in &mut self.peers {
-            if kept(Rule::AcksEndWithView) {
-                peer.acked = OpNumber(0);
-            }
-            peer.received = OpNumber(0);
-            (peer.joined, peer.echo, peer.unanswered) = (false, LifeSign(0), None);
-            (peer.follower, peer.renewed) = (Follower::default(), LifeSign(0));
-        }
-        self.lacks = None;
+        self.fetcher.end();
+        self.peers.iter_mut().for_each(Peer::enter_view);
+        self.lag.enter_view();
         self.renew_contact();
         self.view_change.end(self.members, self.now);
         self.heard_primary();
@@ -829,11 +726,11 @@ impl<'m> Replica<'m> {
         let reasons = [
             self.status_reason(),
             self.lost_ops_reason(),
-            self.progress_text(),
+            self.fetcher.progress_text(self.now),
             self.pacing_reason(),
             self.stalled_commits_reason(),
             self.disk.hangs.then(|| self.disk_reason()),
-            self.obstacle.as_ref().map(|it| it.text.clone()),
+            self.fetcher.obstacle().map(Into::into),
         ];
         let reasons = reasons.into_iter().flatten();
         reasons.reduce(|all, next| alloc::format!("{all}; {next}"))
@@ -870,7 +767,7 @@ impl<'m> Replica<'m> {
             "the log is trimmed beyond the commit number"
         );
         assert!(
-            self.checkpoint.as_ref().is_none_or(|c| c.op <= commit),
+            self.checkpoints.latest().is_none_or(|c| c.op <= commit),
             "a checkpoint ahead"
         );
         assert!(
@@ -917,9 +814,7 @@ impl<'m> Replica<'m> {
             "the log keeps {executed} executed entries"
         );
         assert!(
-            self.pinned
-                .as_ref()
-                .is_none_or(|pinned| self.log.base() <= pinned.op),
+            (self.checkpoints.pinned_op()).is_none_or(|op| self.log.base() <= op),
             "the log doesn't follow the pinned checkpoint"
         );
         let reached = (self.last_normal, self.promised, commit);

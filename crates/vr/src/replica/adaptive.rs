@@ -15,6 +15,7 @@ use crate::effect::{TailWrite, Write};
 use crate::epoch::GroupReply;
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};
 use crate::message::{PrepareHeld, PrepareOk, Reply, SyncPolicy, Syncing};
+use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
 
@@ -251,12 +252,12 @@ impl Replica<'_> {
         self.members.voters().filter(keeps_up).count() >= self.members.quorum()
             && self
                 .others()
-                .all(|other| self.peers[other.index()].knows_receipts != Some(false))
+                .all(|other| self.peers[other.index()].knows(Feature::Receipts) != Some(false))
             && self.epoch.level() >= self.machine.adaptive_from_level()
     }
 
     fn knows_receipts(&self, other: ReplicaId) -> bool {
-        (self.peers[other.index()].knows_receipts).unwrap_or(self.config.terms.is_none())
+        (self.peers[other.index()].knows(Feature::Receipts)).unwrap_or(self.config.terms.is_none())
     }
 
     /// The primary chooses how to sync, and tells the voters.
@@ -375,7 +376,7 @@ impl Replica<'_> {
 
     /// The reply to a [`SyncRequest`] that is committed.
     pub(super) fn sync_reply(&self, SyncRequest(token): SyncRequest) -> Reply {
-        let is_in_memory = |voter: ReplicaId| self.peers[voter.index()].is_in_memory;
+        let is_in_memory = |voter: ReplicaId| self.peers[voter.index()].is_in_memory();
         let reply = if !self.on_disk() || self.members.voters().any(is_in_memory) {
             SyncReply::NoDisk
         } else if token != Token(self.latest_loss().0) && self.table.by_token(token).is_none() {

@@ -236,7 +236,7 @@ impl<'m> Replica<'m> {
         self.disk.replays = true;
         backlog.read(checkpointed, last, &mut |entries| {
             // A snapshot would keep all that the ops overwrite.
-            self.checkpoint = None;
+            self.checkpoints.clear();
             entries.into_iter().for_each(|entry| self.log.append(entry));
             self.learned_commit = self.log.op();
             self.execute();
@@ -245,11 +245,13 @@ impl<'m> Replica<'m> {
         self.disk.replays = false;
         self.op_time.saw(self.clock.time(), self.now);
         self.comparison.forget_samples();
-        (self.checkpointed, self.unsaved_bytes) = match checkpointed < self.settings_since() {
-            // The checkpoint that the settings require is still missing.
-            true => (checkpointed, 0),
-            false => (self.commit, 0),
-        };
+        // The checkpoint that the settings require may still be missing.
+        let is_missing = checkpointed < self.settings_since();
+        (self.checkpoints).count_from(if is_missing {
+            checkpointed
+        } else {
+            self.commit
+        });
         Ok(())
     }
 
@@ -264,10 +266,11 @@ impl<'m> Replica<'m> {
             !self.disk.is_unverified && self.last_normal == view && !self.members.leads(view);
         if !follows && !self.may_vote() {
             // A lease may still rely on the earlier process: as a backup, or as the primary that granted it.
-            self.recovery.again_at = self.bound_until;
+            self.recovery.again_at = self.binding.until();
             return;
         }
-        (self.disk.resuming, self.rejoins) = (false, true);
+        self.disk.resuming = false;
+        self.lag.fall_behind();
         self.recovery = Recovering::new(self.members);
         if core::mem::take(&mut self.disk.stopped) {
             // In disk mode the log takes the place of the file.
@@ -401,10 +404,10 @@ impl<'m> Replica<'m> {
             return;
         }
         self.write_deferred();
-        if self.checkpoint.is_none() {
+        if self.checkpoints.latest().is_none() {
             self.keep_checkpoint();
         }
-        if let Some(checkpoint) = &self.checkpoint {
+        if let Some(checkpoint) = self.checkpoints.latest() {
             let write = write(checkpoint.stored());
             self.out.write(write);
         }

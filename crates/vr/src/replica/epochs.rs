@@ -22,6 +22,7 @@ use crate::epoch::{Epoch, GroupReply, Member, Standing, Wish};
 use crate::ids::{ClientId, LifeSign, OpNumber, ReplicaId, View};
 use crate::members::Members;
 use crate::message::{Entry, NewEpoch, PreVote, Reply};
+use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
 
@@ -230,7 +231,7 @@ impl Replica<'_> {
             let listed = |it: &Member| it.replica == other && it.standing != Standing::Former;
             self.epoch.number == 0 && members.iter().any(listed) && self.is_ready(other).is_ok()
         };
-        let unknown = |other: &ReplicaId| self.peers[other.index()].level.is_none();
+        let unknown = |other: &ReplicaId| self.peers[other.index()].level().is_none();
         let mut unknown = self.others().filter(unknown);
         let Some(other) = unknown.find(|other| silent_counts || stays(*other)) else {
             return Ok(());
@@ -247,7 +248,7 @@ impl Replica<'_> {
             return;
         }
         for to in self.others() {
-            if self.peers[to.index()].level < Some(level) {
+            if self.peers[to.index()].level() < Some(level) {
                 let hello = self.hello();
                 self.out.send(to, hello);
             }
@@ -262,7 +263,7 @@ impl Replica<'_> {
         if !due || self.primary.turns_away() {
             return;
         }
-        let others = self.others().map(|other| self.peers[other.index()].level);
+        let others = self.others().map(|other| self.peers[other.index()].level());
         let level = others.chain([Some(own)]).min().flatten().unwrap_or(0);
         let changes = self.is_closing() || self.primary.pending.contains_key(&ClientId::GROUP);
         if changes || !self.epoch.can_rise_to(level) {
@@ -292,7 +293,7 @@ impl Replica<'_> {
         let is_held_back = self.is_in_office() && own > self.epoch.level();
         let is_missing = |other: &ReplicaId| {
             is_held_back
-                && (self.peers[other.index()].level < Some(own) || self.is_ready(*other).is_err())
+                && (self.peers[other.index()].level() < Some(own) || self.is_ready(*other).is_err())
         };
         self.others().filter(is_missing).collect()
     }
@@ -382,7 +383,7 @@ impl Replica<'_> {
             self.turn_away();
         }
         self.status = Status::ViewChange;
-        if self.successor.is_some() && self.checkpointed == self.commit {
+        if self.successor.is_some() && self.checkpoints.last_due() == self.commit {
             // This checkpoint had to wait for the promise of the next epoch.
             self.keep_checkpoint();
             self.write_checkpoint(Write::Checkpoint);
@@ -461,7 +462,7 @@ impl Replica<'_> {
     /// Sends the epoch in a form that the receiver's release can read.
     fn send_epoch(&mut self, to: ReplicaId) {
         let mut message = self.new_epoch();
-        let knows = self.peers[to.index()].knows_incarnations;
+        let knows = self.peers[to.index()].knows(Feature::Incarnations);
         if knows == Some(false) {
             message.epoch.incarnations.clear();
         }
@@ -570,7 +571,7 @@ impl Replica<'_> {
                 if self.members.primary(self.view) == from {
                     // It has left its office for good, so no lease relies on this replica any more.
                     self.view_change.resigned = Some(epoch.after);
-                    self.release();
+                    self.binding.release();
                 }
                 if self.is_bound() || self.disk.hangs || self.fast.waits() {
                     return self.ignore_while_bound();

@@ -3,6 +3,7 @@
 
 pub(super) mod bad_path;
 pub(super) mod contact;
+pub(super) mod detector;
 pub(super) mod doubt;
 pub(super) mod fitness;
 pub(super) mod leaving;

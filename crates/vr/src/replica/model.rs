@@ -3,7 +3,7 @@
 //! the same, and time-outs are events that may happen.
 
 use super::Replica;
-use super::leadership::doubt::{Doubt, Jitter};
+use super::leadership::doubt::Doubt;
 use super::replica_set::ReplicaSet;
 use super::sessions::registrations::Registrations;
 use super::view_change::sent_away::SentAway;
@@ -44,18 +44,19 @@ impl Replica<'_> {
         }
         // The clients that it would call have no part in what the group decides.
         self.sent_away = SentAway::default();
-        (self.pinned, self.fetched_to) = (None, OpNumber(0));
+        self.checkpoints.forget_time();
+        self.fetched_to = OpNumber(0);
         self.primary.commits = Default::default();
         (self.speed, self.primary.has_backups) = (Default::default(), true);
-        (self.obstacle, self.progress, self.rejoins) = (None, None, false);
-        (self.primary.pace, self.lacks, self.primary.decided_at) = (None, None, PRESENT);
+        self.lag = Default::default();
+        (self.primary.pace, self.primary.decided_at) = (None, PRESENT);
         (self.comparison, self.primary.window, self.contact) = Default::default();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);
         (self.primary.sign, self.primary.excused) = (LifeSign(0), false);
         (self.primary.changed, self.primary.announced) = Default::default();
-        (self.heard_of, self.read_counts) = Default::default();
+        (self.detector, self.read_counts) = Default::default();
         self.primary.lease_until = Time(0);
         if let Some(resigned) = &mut self.primary.resigned {
             resigned.until = patience;
@@ -67,18 +68,13 @@ impl Replica<'_> {
         change.heard_primary = change.heard_primary.map(|_| PRESENT);
         (change.suspect_at, change.give_up_at, change.again_at) = (patience, patience, soon);
         (change.asked, change.failed) = (0, 0);
-        (change.doubt, self.jitter) = (Doubt::unanswered(), Jitter::default());
-        if let Some(transfer) = &mut self.transfer {
-            (transfer.again_at, transfer.attempts) = (soon, 0);
-            (transfer.steady, transfer.timed_since) = ((0, 0), None);
-            transfer.repeated_at = None;
-        }
-        self.state_round_trip = 0;
+        change.doubt = Doubt::unanswered();
+        self.fetcher.forget_time(soon);
         self.recovery.again_at = soon;
         (self.recovery.rounds, self.recovery.warned) = (self.recovery.rounds.min(1), false);
         self.first_start.again_at = soon;
         self.first_start.rumour = self.first_start.rumour.map(|(group, _)| (group, PRESENT));
-        (self.bound_until, self.acknowledged, self.abdications) = (Time(0), None, 0);
+        (self.binding, self.abdications) = Default::default();
         self.registrations = Registrations::default();
         if self.config.is_adaptive() {
             self.forget_sync_times(soon);
@@ -129,7 +125,7 @@ impl Replica<'_> {
     /// a transfer is used only if there is a transfer.
     pub fn rename_questions(&mut self, recovery: Nonce, transfer: Nonce) {
         self.recovery.nonce = recovery;
-        if let Some(open) = &mut self.transfer {
+        if let Some(open) = &mut self.fetcher.transfer {
             open.nonce = transfer;
         }
     }
@@ -138,7 +134,11 @@ impl Replica<'_> {
     /// other is ignored.
     #[must_use]
     pub fn open_nonces(&self) -> (Nonce, Option<Nonce>) {
-        let transfer = self.transfer.as_ref().map(|transfer| transfer.nonce);
+        let transfer = self
+            .fetcher
+            .transfer
+            .as_ref()
+            .map(|transfer| transfer.nonce);
         (self.recovery.nonce, transfer)
     }
 }

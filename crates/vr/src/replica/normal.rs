@@ -33,10 +33,6 @@ const BULK_BYTES: usize = 256;
 /// A Prepare with more bytes never bypasses its stream.
 const LONG_BYTES: usize = 16 << 10;
 
-/// A checkpoint that no peer fetches is dropped after so many bytes of later ops, even within one step. A backup
-/// that catches up executes megabytes in a step, and each op copies what it shares with the checkpoint.
-const UNFETCHED_BYTES: usize = 32 << 10;
-
 /// With so many bytes of ops to execute, a backup first lets its acknowledgement leave.
 const ACKNOWLEDGED_FIRST_BYTES: usize = 2 << 10;
 
@@ -479,10 +475,10 @@ impl Replica<'_> {
             if is_urgent {
                 self.announce_commit();
             }
-            self.unsaved_bytes += bytes;
+            self.checkpoints.count(bytes);
             if self.checkpoint_is_due() {
                 self.take_checkpoint();
-            } else if self.checkpoint.is_some() && self.unsaved_bytes > UNFETCHED_BYTES {
+            } else if self.checkpoints.is_costly() {
                 self.release_checkpoints();
             }
         }
@@ -540,11 +536,13 @@ impl Replica<'_> {
             self.learned_commit = self.log.op();
         }
         // This number may be old: messages wait while a checkpoint is fetched.
-        self.rejoins &=
-            commit.max(self.learned_commit) > self.log.op() || self.has_fetched_backlog();
+        if commit.max(self.learned_commit) <= self.log.op() && !self.has_fetched_backlog() {
+            self.lag.catch_up();
+        }
         if commit.0 < OpNumber::LIMIT {
             self.learned_commit = self.learned_commit.max(commit);
-            self.note_lag();
+            let timeout = self.config.timing.starved;
+            (self.lag).observe(self.log.op(), self.learned_commit, self.now, timeout);
         }
     }
 

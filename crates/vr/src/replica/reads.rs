@@ -1,6 +1,7 @@
 //! Reads and their leases (protocol.md, "Sessions and reads"; docs/internals/reads.md).
 
 pub(super) mod backup_reads;
+pub(super) mod binding;
 pub(super) mod conflicts;
 pub(super) mod grants;
 pub(super) mod holder;

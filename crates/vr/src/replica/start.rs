@@ -173,7 +173,7 @@ impl<'m> Replica<'m> {
             // A client may have gone on in its old group. Its next request wouldn't follow the last one
             // here, so it has to begin a new session.
             replica.table = ClientTable::default();
-            replica.checkpoint = None;
+            replica.checkpoints.clear();
         }
         replica.clock.restored();
         replica.first_start.saved = Some(name);

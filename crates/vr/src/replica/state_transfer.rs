@@ -12,11 +12,13 @@
 pub(super) mod arriving;
 pub(super) mod checkpoint;
 pub(super) mod divergence;
+pub(super) mod fetcher;
 pub(super) mod follower;
+pub(super) mod kept;
+pub(super) mod lag;
 pub(crate) mod log_readers;
 pub(super) mod outvoted;
 pub(super) mod pacing;
-pub(super) mod progress;
 pub(super) mod reader;
 pub(super) mod repair;
 pub(crate) mod retention;
@@ -51,17 +53,6 @@ const BACKUP_ATTEMPTS: u32 = 3;
 
 /// So many chunks are asked for ahead at first.
 const FIRST_AHEAD: usize = 2;
-
-/// How often the wait doubles at most before a useless fetch is repeated.
-const MAX_DOUBLINGS: u32 = 6;
-
-/// Why fetching state makes no progress.
-#[derive(Clone, Debug, Hash)]
-pub(super) struct Obstacle {
-    pub(super) text: String,
-    /// How many times in a row everything had to be fetched again.
-    restarts: u32,
-}
 
 /// Why state is fetched, and what follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -132,14 +123,14 @@ pub(super) struct Transfer {
     /// Where the log to be fetched ends.
     target: Option<LogEnd>,
     commit: OpNumber,
-    pub(super) attempts: u32,
+    attempts: u32,
     /// The length of the latest chunks, and how many in a row had it without a timeout.
-    pub(super) steady: (u64, usize),
+    steady: (u64, usize),
     pub(super) again_at: Time,
     /// When the open question was first asked, if its answer is to show the round trip.
-    pub(super) timed_since: Option<Time>,
+    timed_since: Option<Time>,
     /// When the open question was last repeated.
-    pub(super) repeated_at: Option<Time>,
+    repeated_at: Option<Time>,
 }
 
 /// Says that a replica shows a checkpoint that can't be restored.
@@ -226,9 +217,9 @@ impl Replica<'_> {
         view: View,
         target: Option<LogEnd>,
     ) {
-        let retry = self.request_timeout();
+        let retry = self.fetcher.request_timeout(&self.config.timing);
         let catches_up = purpose == Purpose::CatchUp;
-        self.abandon_transfer();
+        self.fetcher.abandon();
         if !kept(Rule::AskingTruncatesNothing) && !catches_up {
             self.log.truncate(self.commit);
         }
@@ -265,34 +256,22 @@ impl Replica<'_> {
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
-        self.fetched.take_if(|had| had.checkpoint.op <= commit);
+        self.fetcher
+            .remainder
+            .take_if(|had| had.checkpoint.op <= commit);
         let wanted = |had: &mut Partial| {
             let follows = target.is_none_or(|target| target.op >= had.checkpoint.op);
             had.is_whole() && follows && !catches_up
         };
-        if let Some(whole) = self.fetched.take_if(wanted) {
+        if let Some(whole) = self.fetcher.remainder.take_if(wanted) {
             transfer.follow_checkpoint(whole.checkpoint);
         }
-        self.transfer = Some(transfer);
-    }
-
-    /// Ends the transfer, and keeps the fetched part of a checkpoint.
-    pub(super) fn abandon_transfer(&mut self) {
-        let Some(transfer) = self.transfer.take() else {
-            return;
-        };
-        let whole = transfer.checkpoint.map(|checkpoint| Partial {
-            total: checkpoint.length(),
-            checkpoint,
-        });
-        if let Some(had) = transfer.partial.or(whole) {
-            self.fetched = Some(had);
-        }
+        self.fetcher.transfer = Some(transfer);
     }
 
     /// Asks for the next chunk; again when no answer comes in time.
     fn ask_state(&mut self) {
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         if transfer.partial.is_some() {
@@ -317,7 +296,7 @@ impl Replica<'_> {
     /// length, for some after it.
     fn ask_checkpoint(&mut self, length: Option<u64>) {
         let sign = self.await_answer();
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         let Some(partial) = &transfer.partial else {
@@ -350,16 +329,16 @@ impl Replica<'_> {
 
     /// The question is asked again if no answer comes from now on. Returns the sign of life for it.
     fn await_answer(&mut self) -> LifeSign {
-        let retry = self.request_timeout();
+        let retry = self.fetcher.request_timeout(&self.config.timing);
         let again_at = self.now.plus(self.jittered(retry));
-        if let Some(transfer) = &mut self.transfer {
+        if let Some(transfer) = &mut self.fetcher.transfer {
             transfer.again_at = again_at;
         }
         self.echo(self.promised)
     }
 
     pub(super) fn tick_transfer(&mut self) {
-        let Some(transfer) = &self.transfer else {
+        let Some(transfer) = &self.fetcher.transfer else {
             return;
         };
         if self.now < transfer.again_at || self.fast.waits() {
@@ -377,7 +356,7 @@ impl Replica<'_> {
             self.await_answer();
             return;
         }
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         transfer.attempts += 1;
@@ -391,29 +370,31 @@ impl Replica<'_> {
         if transfer.purpose == Purpose::CatchUp {
             transfer.end = self.log.op();
             if !self.behind() {
-                return self.end_transfer();
+                return self.fetcher.end();
             }
         }
         self.ask_state();
     }
 
-    /// Whether state is being fetched from a source that replies.
-    pub(super) fn transfer_progresses(&self) -> bool {
-        let transfer = self.transfer.as_ref();
-        transfer.is_some_and(|transfer| transfer.attempts < MAX_ATTEMPTS)
-    }
-
-    /// The source of the checkpoint that is being fetched, its bytes that are here, and all of them.
-    pub(super) fn fetched_bytes(&self) -> Option<(ReplicaId, u64, u64)> {
-        let transfer = self.transfer.as_ref()?;
-        let partial = transfer.partial.as_ref()?;
-        Some((transfer.from, partial.here(), partial.total))
+    /// Whether this is a normal backup that has rejoined or fallen far behind, and may still lack
+    /// committed ops.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        let is_backup = self.status == Status::Normal && !self.is_primary();
+        is_backup
+            && (self.lag.is_behind()
+                || self.is_incomplete()
+                || self.fetcher.fetched_bytes().is_some())
     }
 
     /// Whether the view is known to have ops that this backup lacks.
     fn behind(&self) -> bool {
         let op = self.log.op();
-        let target = self.transfer.as_ref().and_then(|transfer| transfer.target);
+        let target = self
+            .fetcher
+            .transfer
+            .as_ref()
+            .and_then(|transfer| transfer.target);
         self.learned_commit > op
             || self.adaptive.flag.wants_more_than(op)
             || !self.early.is_empty()
@@ -423,7 +404,7 @@ impl Replica<'_> {
     /// A backup that lacks ops asks its primary (rule 9).
     pub(super) fn catch_up_if_behind(&mut self) {
         let backup = self.status == Status::Normal && !self.is_primary();
-        let is_idle = backup && !self.fast.waits() && self.transfer.is_none();
+        let is_idle = backup && !self.fast.waits() && self.fetcher.transfer.is_none();
         if is_idle && self.behind() && !self.next_ops_arrive() {
             let primary = self.members.primary(self.view);
             self.begin_transfer(Purpose::CatchUp, primary, self.view, None);
@@ -433,7 +414,7 @@ impl Replica<'_> {
     /// A chunk was appended: on to the next, if there is one.
     pub(super) fn continue_catch_up(&mut self) {
         let op = self.log.op();
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         if transfer.purpose != Purpose::CatchUp || transfer.end >= op {
@@ -457,14 +438,14 @@ impl Replica<'_> {
             }
             self.ask_state();
         } else {
-            self.end_transfer();
+            self.fetcher.end();
         }
     }
 
     /// A chunk wasn't taken: it is asked for again, if it is still missing.
     pub(super) fn resume_catch_up(&mut self) {
         let op = self.log.op();
-        match &mut self.transfer {
+        match &mut self.fetcher.transfer {
             Some(transfer) if transfer.purpose == Purpose::CatchUp => {
                 transfer.end = op;
                 self.ask_state();
@@ -473,23 +454,15 @@ impl Replica<'_> {
         }
     }
 
-    /// Nothing is missing any more.
-    pub(super) fn end_transfer(&mut self) {
-        (self.transfer, self.fetched, self.obstacle) = (None, None, None);
-    }
-
-    /// Whether a message answers the question that is open.
-    fn answers_transfer(&self, from: ReplicaId, view: View, nonce: Nonce) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| {
-            (transfer.from, transfer.view, transfer.nonce) == (from, view, nonce)
-        })
-    }
-
     pub(super) fn on_new_state(&mut self, from: ReplicaId, answer: NewState) {
         let mut next = Some((from, answer));
         while let Some((from, chunk)) = next {
             self.take_log_chunk(from, chunk);
-            next = self.transfer.as_mut().and_then(Transfer::take_early_log);
+            next = self
+                .fetcher
+                .transfer
+                .as_mut()
+                .and_then(Transfer::take_early_log);
         }
     }
 
@@ -504,14 +477,19 @@ impl Replica<'_> {
         } = answer;
         let op = log.op;
         let impossible = op.0 >= OpNumber::LIMIT || commit > op || after.op > op;
-        if !self.answers_transfer(from, view, nonce) || impossible {
+        if !self.fetcher.expects(from, view, nonce) || impossible {
             return self.ignore_new_state();
         }
-        if self.transfer.as_ref().is_some_and(|it| it.end == after.op) {
-            self.time_answer();
+        if self
+            .fetcher
+            .transfer
+            .as_ref()
+            .is_some_and(|it| it.end == after.op)
+        {
+            self.fetcher.time_reply(self.now, &self.config.timing);
         }
         let primary = self.members.primary(view);
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         if transfer.purpose != Purpose::CatchUp && after.op > transfer.end {
@@ -529,7 +507,7 @@ impl Replica<'_> {
             }
             transfer.target = Some(log);
             if entries.is_empty() && !self.behind() {
-                return self.end_transfer();
+                return self.fetcher.end();
             }
             let prepare = Prepare {
                 sign: LifeSign(0),
@@ -614,39 +592,23 @@ impl Replica<'_> {
     /// primary. How far the log goes isn't known any more, and no backup can tell: this replica must
     /// not be normal without an op that it acknowledged before it lost its state.
     fn restart_transfer(&mut self, shown: &str) {
-        let Some(old) = self.transfer.take() else {
+        let Some(old) = self.fetcher.transfer.take() else {
             return;
         };
-        self.fetched = None;
         let text = alloc::format!("replica {} shows {shown}", old.from);
-        self.hindered(text);
-        let again = self.obstacle.as_mut().map_or(0, |obstacle| {
-            obstacle.restarts = obstacle.restarts.saturating_add(1);
-            obstacle.restarts - 1
-        });
-        // The question leaves later each time, so that a broken peer isn't asked for everything in
-        // a loop.
+        if self.fetcher.obstacle() != Some(&text) {
+            self.out.warn(text.clone());
+        }
+        let wait = self.fetcher.discard(text, &self.config.timing);
         let from = match old.from_backup {
             true => self.members.primary(old.view),
             false => old.from,
         };
         self.open_transfer(old.purpose, from, old.view, None);
-        let retry = self.config.timing.retry;
-        let wait = retry.saturating_mul(1 << again.min(MAX_DOUBLINGS));
         let again_at = self.now.plus(self.jittered(wait));
-        if let Some(transfer) = &mut self.transfer {
+        if let Some(transfer) = &mut self.fetcher.transfer {
             transfer.again_at = again_at;
         }
-    }
-
-    /// Says why fetching the state makes no progress: in status each time, in the log once.
-    fn hindered(&mut self, text: String) {
-        let known = self.obstacle.as_ref();
-        if known.is_none_or(|known| known.text != text) {
-            self.out.warn(text.clone());
-        }
-        let restarts = known.map_or(0, |known| known.restarts);
-        self.obstacle = Some(Obstacle { text, restarts });
     }
 
     pub(super) fn on_checkpoint_chunk(&mut self, from: ReplicaId, chunk: CheckpointChunk) {
@@ -661,18 +623,18 @@ impl Replica<'_> {
             bytes,
         } = chunk;
         let useless = op <= self.commit || op.0 >= OpNumber::LIMIT;
-        if !self.answers_transfer(from, view, nonce) || useless || bytes.is_empty() {
+        if !self.fetcher.expects(from, view, nonce) || useless || bytes.is_empty() {
             return self.ignore_checkpoint_chunk();
         }
-        if self.fetched_bytes().is_none_or(|it| it.1 == offset) {
-            self.time_answer();
+        if self.fetcher.fetched_bytes().is_none_or(|it| it.1 == offset) {
+            self.fetcher.time_reply(self.now, &self.config.timing);
         }
         if self.asks_after_known_commit(op) {
             return;
         }
         // Only the primary can slow the writers.
-        let needs_primary = self.fetches_again(op);
-        let Some(transfer) = &mut self.transfer else {
+        let needs_primary = self.fetcher.fetches_again(op, self.now);
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         // The replica that is asked never goes back to an earlier checkpoint, so this chunk comes
@@ -705,7 +667,7 @@ impl Replica<'_> {
                 || !kept(Rule::PiecesOfOneCheckpoint)
         };
         if !transfer.partial.as_ref().is_some_and(fits) {
-            let had = self.fetched.take();
+            let had = self.fetcher.remainder.take();
             let had = had.filter(|had| fits(had) && !had.is_whole());
             let begun = || Partial {
                 checkpoint: Checkpoint {
@@ -744,7 +706,11 @@ impl Replica<'_> {
         if let Err(error) = transfer.read(offset, bytes) {
             return self.restart_transfer(&unfit(&error));
         }
-        self.note_chunk(op);
+        if self.fetcher.on_chunk(op, self.now)
+            && let Some(text) = self.fetcher.progress_text(self.now)
+        {
+            self.out.warn(text);
+        }
         self.after_chunk(length);
     }
 
@@ -755,7 +721,7 @@ impl Replica<'_> {
             it.purpose != Purpose::CatchUp && it.end == it.base && it.known_checkpoint().is_none()
         };
         let known = self.disk.committed.filter(|known| {
-            let transfer = self.transfer.as_ref();
+            let transfer = self.fetcher.transfer.as_ref();
             transfer.is_some_and(|it| is_first_answer(it) && it.end < known.op)
                 && known.op < offered
                 && self.log.digest_at(known.op) == Some(known.digest)
@@ -764,7 +730,7 @@ impl Replica<'_> {
             return false;
         };
         let nonce = self.fresh_nonce();
-        if let Some(transfer) = &mut self.transfer {
+        if let Some(transfer) = &mut self.fetcher.transfer {
             (transfer.end, transfer.base, transfer.digest) = (known.op, known.op, known.digest);
             (transfer.nonce, transfer.attempts) = (nonce, 0);
             transfer.target.take_if(|target| target.op < known.op);
@@ -775,7 +741,7 @@ impl Replica<'_> {
 
     /// Asks for the next chunks, or goes on with the whole checkpoint. Ticks repeat this until that is ready to be restored.
     fn after_chunk(&mut self, length: u64) {
-        let Some(transfer) = &mut self.transfer else {
+        let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };
         let Some(whole) = transfer.partial.as_ref().filter(|it| it.is_whole()) else {
@@ -808,13 +774,13 @@ impl Replica<'_> {
         } else {
             Ok(())
         };
-        self.rejoins = true;
+        self.lag.fall_behind();
         self.write_installed();
         self.arm();
         let op = self.log.op();
         if let Err(error) = restored {
             self.restart_transfer(&unfit(&error));
-        } else if let Some(transfer) = &mut self.transfer {
+        } else if let Some(transfer) = &mut self.fetcher.transfer {
             transfer.end = op;
             self.ask_state();
         }
@@ -823,7 +789,7 @@ impl Replica<'_> {
 
     /// All is here and verified: the old suffix is replaced in one step.
     fn finish_transfer(&mut self) {
-        let Some(mut transfer) = self.transfer.take() else {
+        let Some(mut transfer) = self.fetcher.transfer.take() else {
             return;
         };
         let digest = match &transfer.checkpoint {
@@ -834,12 +800,12 @@ impl Replica<'_> {
         let start = digest.map(|digest| LogEnd { op, digest });
         if start.is_some_and(|start| !self.may_replace_log(start, &transfer.staged)) {
             // The next request finds nothing more to fetch, and ends here again.
-            self.transfer = Some(transfer);
+            self.fetcher.transfer = Some(transfer);
             return;
         }
         if let Some(checkpoint) = transfer.checkpoint.take() {
             if let Err(error) = self.restore_checkpoint(checkpoint) {
-                self.transfer = Some(transfer);
+                self.fetcher.transfer = Some(transfer);
                 return self.restart_transfer(&unfit(&error));
             }
             self.write_checkpoint(Write::Installed);

@@ -212,7 +212,7 @@ impl Replica<'_> {
         self.status = Status::ViewChange;
         self.end_reads();
         self.learned_commit = self.commit;
-        self.abandon_transfer();
+        self.fetcher.abandon();
         self.early.clear();
         let pending = core::mem::take(&mut self.primary.pending);
         self.primary = Primary::default();
@@ -256,7 +256,7 @@ impl Replica<'_> {
         if self.now >= self.view_change.give_up_at {
             if self.is_stranded() {
                 // No primary of this view has sent the heartbeat that brought this replica here.
-                self.heard_of = None;
+                self.detector.forget_heartbeats();
                 return self.vote(self.promised);
             }
             self.ask_pre_vote();
@@ -268,7 +268,7 @@ impl Replica<'_> {
     /// come up to it, as to a replica that recovers (rules 4, 19).
     fn is_stranded(&self) -> bool {
         let joined = self.status == Status::ViewChange && self.view != self.promised;
-        joined && !self.transfer_progresses() && self.view_change.asked >= PATIENT_QUESTIONS
+        joined && !self.fetcher.progresses() && self.view_change.asked >= PATIENT_QUESTIONS
     }
 
     pub(super) fn on_start_view_change(&mut self, from: ReplicaId, vote: StartViewChange) {
@@ -466,14 +466,14 @@ impl Replica<'_> {
             }
             self.learned_commit = self.learned_commit.max(commit);
             self.follow(view);
-        } else if self.transfer.is_none() {
+        } else if self.fetcher.transfer.is_none() {
             self.begin_transfer(Purpose::Follow, from, view, Some(log));
         }
     }
 
     /// A message of a view that others have started came before its StartView, or instead of it.
     pub(super) fn fetch_started_view(&mut self, view: View) {
-        if self.transfer.is_none() {
+        if self.fetcher.transfer.is_none() {
             let primary = self.members.primary(view);
             self.begin_transfer(Purpose::Follow, primary, view, None);
         }
@@ -500,7 +500,7 @@ impl Replica<'_> {
 
     pub(super) fn view_change_reason(&self) -> String {
         let (view, primary) = (self.promised, self.members.primary(self.promised));
-        if self.transfer.is_some() {
+        if self.fetcher.transfer.is_some() {
             return alloc::format!(
                 "fetching the state of view {view} (primary: replica {primary})"
             );

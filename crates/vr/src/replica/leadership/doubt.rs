@@ -25,8 +25,6 @@ const HOLD: u64 = 2;
 /// A timer that is late by more than this part of the time-out (one in so many) shows that its own
 /// process stood still.
 const LATE: u64 = 2;
-/// The learned jitter is forgotten within so many times `Timing::starved`.
-const FORGOTTEN: u64 = 10;
 
 /// The steps that a backup has taken about its primary's silence.
 #[derive(Clone, Debug, Default, Hash)]
@@ -52,45 +50,10 @@ impl Doubt {
     }
 }
 
-/// The longest silence of a replica that turned out to live. Time-outs adapt to it where no kernel
-/// answers for a process.
-#[derive(Clone, Copy, Debug, Default, Hash)]
-pub(in crate::replica) struct Jitter {
-    silence: u64,
-    at: Time,
-}
-
 impl Replica<'_> {
-    /// How long a replica may be silent before it is doubted: `Timing::view_change`. Without a fast
-    /// path it is twice the longest silence that ended lately, if that is more, and at most
-    /// `Timing::starved`. The learned part shrinks evenly within ten times `Timing::starved`.
+    /// How long a replica may be silent before it is doubted.
     pub(in crate::replica) fn patience(&self) -> u64 {
-        let timing = &self.config.timing;
-        let (least, most) = (timing.view_change, timing.starved.max(timing.view_change));
-        let wanted = self.jitter.silence.saturating_mul(2).min(most);
-        let Some(more @ 1..) = wanted.checked_sub(least) else {
-            return least;
-        };
-        let memory = timing.starved.saturating_mul(FORGOTTEN).max(1);
-        let since = self.now.0.saturating_sub(self.jitter.at.0).min(memory);
-        let kept = u128::from(more) * u128::from(memory - since) / u128::from(memory);
-        least + u64::try_from(kept).unwrap_or(more)
-    }
-
-    /// Learns from the silence of a replica that turned out to live. A silence longer than
-    /// `Timing::starved` was no jitter, and teaches nothing.
-    pub(in crate::replica) fn learn_silence(&mut self, silence: u64) {
-        let starved = self.config.timing.starved;
-        let plain = !self.config.fast_path;
-        if plain && silence <= starved && silence.saturating_mul(2) > self.patience() {
-            let at = self.now;
-            self.jitter = Jitter { silence, at };
-        }
-    }
-
-    /// Returns to the configured timeout: only replicas without a fast path extend it.
-    pub(in crate::replica) fn forget_jitter(&mut self) {
-        self.jitter = Jitter::default();
+        self.detector.timeout(self.now, &self.config)
     }
 
     /// When a backup has to look at its doubt again.

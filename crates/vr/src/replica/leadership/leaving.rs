@@ -140,7 +140,7 @@ impl Replica<'_> {
         self.view_change.doubt = Doubt::default();
         self.view_change.resigned = Some(op);
         if kept(Rule::ResignReleasesBackups) {
-            self.release();
+            self.binding.release();
         }
         // The backups ask one after the other, beginning with the one that would lead next. Two
         // that ask at the same time don't help the group.

@@ -9,26 +9,8 @@
 use crate::ids::{LifeSign, ReplicaId, Time, View};
 use crate::message::{GetCheckpoint, GetState, Message, PrepareOk};
 use crate::replica::Replica;
-use crate::replica::reads::lease::DRIFT;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
-
-/// A number that is older than so many times `Timing::view_change` is no sign of life, even if it
-/// is new here: the packet was kept back.
-const AGE: u64 = 8;
-
-/// The signs of life that a replica has heard from the primary of a view.
-#[derive(Clone, Copy, Debug, Hash)]
-pub(in crate::replica) struct Heard {
-    view: View,
-    /// The highest number.
-    latest: LifeSign,
-    /// The least time that a sign took: its arrival on this clock less its number, which is a time
-    /// on the primary's clock.
-    least: i64,
-    /// When the highest number was heard.
-    at: Time,
-}
 
 impl Replica<'_> {
     /// The number of the primary's next message: the time since it began to lead, and never the
@@ -53,48 +35,23 @@ impl Replica<'_> {
             }
             // The next commit number shows whether it has missed anything meanwhile.
             let (heard, away) = (self.view_change.heard_primary, self.config.timing.starved);
-            self.rejoins |=
-                heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported);
+            if heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported) {
+                self.lag.fall_behind();
+            }
             self.speed.writing_until = Time(0);
             self.heard_primary();
         }
     }
 
     /// Whether this number shows that the primary of `view` has lived since it was last heard, and
-    /// not too long ago. The first sign of a view always counts, and the delays of later ones are
-    /// compared with its delay.
+    /// not too long ago.
     pub(in crate::replica) fn is_alive(&mut self, view: View, sign: LifeSign) -> bool {
-        let now = self.now;
-        let age = self.config.timing.view_change.saturating_mul(AGE);
-        let took = now.0.wrapping_sub(sign.0).cast_signed();
-        match &mut self.heard_of {
-            Some(heard) if heard.view == view => {
-                if sign <= heard.latest {
-                    return !kept(Rule::SignsCountOnce);
-                }
-                let drift = now.0.saturating_sub(heard.at.0) / DRIFT;
-                let least = heard.least.saturating_add_unsigned(drift).min(took);
-                let silence = now.0.saturating_sub(heard.at.0);
-                (heard.latest, heard.least, heard.at) = (sign, least, now);
-                self.learn_silence(silence);
-                took.saturating_sub(least).cast_unsigned() <= age
-            }
-            other => {
-                *other = Some(Heard {
-                    view,
-                    latest: sign,
-                    least: took,
-                    at: now,
-                });
-                true
-            }
-        }
+        (self.detector).on_heartbeat(view, sign, self.now, &self.config)
     }
 
     /// The highest number heard from the primary of this view, which a backup echoes.
     pub(in crate::replica) fn echo(&self, view: View) -> LifeSign {
-        let heard = self.heard_of.filter(|heard| heard.view == view);
-        heard.map_or(LifeSign(0), |heard| heard.latest)
+        self.detector.echo(view)
     }
 
     /// A backup, or its kernel, says that it has heard this sign of the present view. The number is
@@ -116,7 +73,7 @@ impl Replica<'_> {
             self.primary.excused = false;
             peer.unanswered = peer.unanswered.map(|first| first.max(given));
             peer.unanswered = peer.unanswered.filter(|_| sign < latest);
-            self.learn_silence(silence.unwrap_or_default());
+            (self.detector).learn_silence(silence.unwrap_or_default(), self.now, &self.config);
         }
     }
 

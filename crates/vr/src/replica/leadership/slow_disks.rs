@@ -7,6 +7,7 @@ use crate::ids::{OpNumber, ReplicaId, Time};
 use crate::message::Receipt;
 use crate::replica::Replica;
 use crate::replica::durability::wait::Wait;
+use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
 
@@ -94,7 +95,7 @@ impl Replica<'_> {
             return;
         }
         let primary = self.members.primary(self.view);
-        if !self.is_primary() && self.peers[primary.index()].knows_leases != Some(false) {
+        if !self.is_primary() && self.peers[primary.index()].knows(Feature::Leases) != Some(false) {
             self.speed.report_at = now.plus(SLOW_NS);
             let wait_ns = self.speed.own.expected_ns(now);
             (self.out).send(primary, Receipt::of_slow_disk(self.view, durable, wait_ns));

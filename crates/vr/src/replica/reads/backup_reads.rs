@@ -7,6 +7,7 @@ use crate::message::{ReadIndex, Receipt, Reply};
 use crate::payload::Payload;
 use crate::replica::Replica;
 use crate::replica::normal::requests::Asker;
+use crate::replica::peer::Feature;
 use crate::replica::reads::conflicts::Conflicts;
 use crate::replica::reads::holder::{Holder, Leased};
 use crate::rules::{Rule, kept};
@@ -67,7 +68,7 @@ impl Replica<'_> {
         self.follows_view(self.view)
             && self.members.votes()
             && (self.members.quorum() <= 2 || self.leases_reads() || !kept(Rule::IndexByQuorum))
-            && self.peers[primary.index()].knows_leases == Some(true)
+            && self.peers[primary.index()].knows(Feature::Leases) == Some(true)
             && !self.is_catching_up()
             && !self.is_outvoted()
     }

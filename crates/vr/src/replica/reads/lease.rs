@@ -130,35 +130,23 @@ impl Replica<'_> {
 
     /// This replica acknowledges everything up to `op`. A lease may rely on that, so it binds the
     /// replica, unless the primary has resigned and ordered nothing since.
-    ///
-    /// An acknowledgement that says nothing new in this view doesn't bind. A lease begins when an
-    /// op was first sent, so it ends before the time for which the first acknowledgement binds.
-    /// Otherwise a recorded packet, which is answered as often as it comes, would bind a backup for
-    /// ever.
     pub(in crate::replica) fn bind(&mut self, op: OpNumber) {
         let resigned = self.view_change.resigned;
         if resigned.is_some_and(|op| self.log.op() <= op) {
             return;
         }
-        if self.acknowledged.is_none_or(|before| op > before) || !kept(Rule::SignsCountOnce) {
-            self.acknowledged = Some(op);
-            self.bound_until = self.now.plus(self.config.timing.lease);
-        }
+        let until = self.now.plus(self.config.timing.lease);
+        self.binding.acknowledge(op, until);
     }
 
     /// Whether a lease may rely on this replica to join no newer view.
     pub(in crate::replica) fn is_bound(&self) -> bool {
-        self.now < self.bound_until && kept(Rule::LeaseWaitedFor)
+        self.binding.holds(self.now)
     }
 
     /// Whether a vote for a newer view would break no lease. Only voters hold leases, so a group's only voter always may.
     pub(in crate::replica) fn may_vote(&self) -> bool {
         !self.is_bound() || self.support() == 0
-    }
-
-    /// No lease relies on this replica any more.
-    pub(in crate::replica) fn release(&mut self) {
-        self.bound_until = Time(0);
     }
 
     /// The message that called for a newer view comes again. A primary lets its grants end meanwhile.

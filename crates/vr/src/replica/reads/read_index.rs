@@ -71,7 +71,7 @@ impl Replica<'_> {
         let lease = self.primary.grants.grant(to, request.nonce, self.now, rest);
         if lease > 0 && kept(Rule::PrimaryOutwaitsGrants) {
             // With f backups that aren't bound it could start a view.
-            self.bound_until = self.bound_until.max(self.now.plus(lease));
+            self.binding.extend(self.now.plus(lease));
         }
         lease
     }

@@ -3,6 +3,7 @@
 use crate::ids::{LifeSign, ReplicaId, Time};
 use crate::message::{Renew, RenewOk};
 use crate::replica::Replica;
+use crate::replica::peer::Feature;
 use crate::replica::reads::lease::DRIFT;
 use crate::rules::{Rule, kept};
 
@@ -29,7 +30,8 @@ impl Replica<'_> {
             return;
         }
         self.primary.renewals.sent = self.now;
-        let knows = |voter: &ReplicaId| self.peers[voter.index()].knows_leases == Some(true);
+        let knows =
+            |voter: &ReplicaId| self.peers[voter.index()].knows(Feature::Leases) == Some(true);
         let voters = self.others().filter(|other| self.members.is_voter(*other));
         let voters: alloc::vec::Vec<_> = voters.filter(knows).collect();
         if voters.len() >= self.support() && !self.silent() {
@@ -50,7 +52,7 @@ impl Replica<'_> {
         }
         self.peers[from.index()].renewed = sign;
         if kept(Rule::RenewalBinds) {
-            self.bound_until = self.now.plus(self.config.timing.lease);
+            self.binding.extend(self.now.plus(self.config.timing.lease));
         }
         self.out.send(from, RenewOk { view, sign });
     }

@@ -57,7 +57,7 @@ impl Recovering {
 impl Replica<'_> {
     /// Asks anew, by a new nonce; the question leaves with the next tick, due at once.
     pub(in crate::replica) fn begin_recovery(&mut self) {
-        self.abandon_transfer();
+        self.fetcher.abandon();
         self.status = Status::Recovering;
         self.recovery.nonce = self.fresh_nonce();
         self.recovery.responses.fill(None);
@@ -79,7 +79,10 @@ impl Replica<'_> {
         if !self.meeting.over {
             self.greet();
         }
-        if self.disk.resuming || self.transfer.is_some() || self.status != Status::Recovering {
+        if self.disk.resuming
+            || self.fetcher.transfer.is_some()
+            || self.status != Status::Recovering
+        {
             return;
         }
         if self.recovery.rounds == 0 {
@@ -148,7 +151,7 @@ impl Replica<'_> {
 
     fn on_recovery_response(&mut self, from: ReplicaId, answer: RecoveryResponse) {
         let foreign = answer.nonce != self.recovery.nonce && kept(Rule::RecoveryByNonce);
-        if foreign || self.transfer.is_some() {
+        if foreign || self.fetcher.transfer.is_some() {
             return self.ignore_recovery_response();
         }
         // Only the newest answer counts: the same question is asked repeatedly, and the answers may
@@ -193,7 +196,7 @@ impl Replica<'_> {
     /// (section 4.3, step 3).
     pub(in crate::replica) fn recovered(&mut self, view: View) {
         self.promise(view);
-        self.rejoins = true;
+        self.lag.fall_behind();
         self.adaptive.flag.learn_end(self.log.op());
         self.recovery = Recovering::new(self.members);
         self.follow(view);
@@ -212,7 +215,7 @@ impl Replica<'_> {
         let promised = self.promised;
         let answers = self.recovery.responses.iter().flatten().count();
         let needed = self.members.faults() + 1;
-        if self.transfer.is_some() {
+        if self.fetcher.transfer.is_some() {
             return String::from("recovering: fetching the state");
         }
         if !self.meeting.over {

@@ -208,7 +208,7 @@ impl Replica<'_> {
         (self.epoch, self.config.durability) = (epoch, durability);
         self.log = Log::starting_after(self.commit, self.log.digest());
         self.disk.restarted_after(self.commit);
-        (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
+        self.checkpoints.count_from(self.commit);
         Ok(())
     }
 }

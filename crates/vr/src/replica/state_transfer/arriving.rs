@@ -31,32 +31,6 @@ impl Replica<'_> {
         arriving.is_some_and(|(kind, until)| kind == what && self.now < until)
     }
 
-    /// The first answer of a transfer shows the round trip. Later ones may have been sent ahead.
-    /// The answer to a repeated question may be late by a loss, so the next question is timed too.
-    ///
-    /// An answer that follows a repetition by less than the round trip is to the earlier question, so the timeout
-    /// was too short. For example, a long answer takes a stream, which is slower than the datagram that was timed.
-    pub(in crate::replica) fn time_answer(&mut self) {
-        let Some(transfer) = &mut self.transfer else {
-            return;
-        };
-        let (now, known) = (self.now, self.state_round_trip);
-        let was_needless =
-            (transfer.repeated_at.take()).is_some_and(|at| now < at.plus(known * 3 / 4));
-        let next = (transfer.attempts > 0 && !was_needless).then_some(now);
-        let sample = match core::mem::replace(&mut transfer.timed_since, next) {
-            _ if was_needless => 2 * known,
-            Some(asked) => now.0.saturating_sub(asked.0),
-            None => return,
-        };
-        self.state_round_trip = sample.min(self.config.timing.view_change.saturating_mul(2));
-    }
-
-    /// After so many nanoseconds a request for state is repeated. Its source takes that for a loss, and sends less.
-    pub(in crate::replica) fn request_timeout(&self) -> u64 {
-        self.config.timing.retry.max(self.state_round_trip * 3 / 2)
-    }
-
     /// Whether the next ops are on their way. A heartbeat overtakes them.
     pub(in crate::replica) fn next_ops_arrive(&self) -> bool {
         self.early.is_empty()

@@ -30,10 +30,11 @@ use crate::replica::durability::stored::StoredCheckpoint;
 use crate::replica::log::Log;
 use crate::replica::normal::log_clock::{LogClock, LogTimes, Settings};
 use crate::replica::sessions::client_table::{ClientTable, Sessions};
+use crate::replica::state_transfer::state_source::Fetches;
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
 
-/// The content of a checkpoint, with a snapshot `P` of the state machine.
+/// The content of a checkpoint, with a snapshot of the state machine.
 pub(in crate::replica) type Content = Joined<Vec<u8>, Joined<Sessions, AnySnapshot>>;
 
 /// The content to which the received pieces of a checkpoint are added.
@@ -147,20 +148,18 @@ impl Checkpoint {
 impl Replica<'_> {
     /// Whether a checkpoint follows the op that was just executed. Every replica decides the same.
     pub(in crate::replica) fn checkpoint_is_due(&self) -> bool {
-        let limits = &self.config.limits;
-        self.commit.0.is_multiple_of(limits.checkpoint_ops)
-            || self.unsaved_bytes >= limits.checkpoint_bytes
-            || self.checkpointed < self.settings_since()
+        self.checkpoints.is_due(self.commit, &self.config.limits)
+            || self.checkpoints.last_due() < self.settings_since()
     }
 
     /// Takes a checkpoint at the commit number for the disk, and trims the log.
     pub(in crate::replica) fn take_checkpoint(&mut self) {
-        let write = match self.checkpointed < self.settings_since() {
+        let write = match self.checkpoints.last_due() < self.settings_since() {
             true => Write::Required,
             false => Write::Checkpoint,
         };
         self.keep_checkpoint();
-        (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
+        self.checkpoints.count_from(self.commit);
         // A checkpoint doesn't show that its op ended an epoch. A replica that started from it would
         // continue that epoch.
         if self.successor.is_none() {
@@ -174,8 +173,8 @@ impl Replica<'_> {
     pub(in crate::replica) fn keep_checkpoint(&mut self) {
         let latest = self.checkpoint_of_now();
         self.aging.state_bytes = latest.length();
-        let before = self.checkpoint.replace(latest);
-        self.pin(before);
+        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        self.checkpoints.keep(latest, |op| fetches.has(op));
     }
 
     /// A checkpoint at the commit number.
@@ -252,10 +251,7 @@ impl Replica<'_> {
         self.commit = checkpoint.op;
         self.learned_commit = self.learned_commit.max(checkpoint.op);
         self.aging.state_bytes = checkpoint.length();
-        self.checkpoint = Some(checkpoint);
-        (self.checkpointed, self.unsaved_bytes) = (self.commit, 0);
-        // The log after the pinned checkpoint is gone.
-        self.pinned = None;
+        self.checkpoints.install(checkpoint);
         Ok(())
     }
 

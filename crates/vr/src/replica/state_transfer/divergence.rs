@@ -11,6 +11,7 @@ use crate::ids::{Digest, MAX_REPLICAS, OpNumber, ReplicaId, Time, UnixTime};
 use crate::message::{Hello, StateDigests};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
+use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::{Divergence, Status};
 
@@ -138,7 +139,7 @@ impl Replica<'_> {
             samples: self.comparison.samples.clone(),
         };
         for to in self.others() {
-            match self.peers[to.index()].compares {
+            match self.peers[to.index()].knows(Feature::Digests) {
                 Some(true) => self.out.send(to, report.clone()),
                 // Its release would count the message as malformed.
                 Some(false) => {}

@@ -231,7 +231,8 @@ impl Replica<'_> {
         }
         // The ops below would copy what the state shares with it.
         drop(checkpoint);
-        (self.checkpoint, self.pinned, self.reader) = (None, None, None);
+        self.checkpoints.clear();
+        self.reader = None;
         self.comparison.forget_samples();
         self.outvoted_file.outdate();
         let executed = core::mem::replace(&mut self.commit, op);

@@ -133,7 +133,7 @@ impl Replica<'_> {
             // The next checkpoint may be further away than the memory limit allows.
             return self.trim_log();
         }
-        self.trim_unneeded(self.checkpointed, kept);
+        self.trim_unneeded(self.checkpoints.last_due(), kept);
     }
 
     /// Drops entries that have been executed for a while.
@@ -162,7 +162,7 @@ impl Replica<'_> {
             self.repairs.needs_log_after(),
             self.resumes_after(),
             self.archived_to(),
-            self.pinned.as_ref().map(|checkpoint| checkpoint.op),
+            self.checkpoints.pinned_op(),
             Some(self.may_be_resent_after()),
         ];
         let end = needed.into_iter().flatten().fold(end, Ord::min);
@@ -178,7 +178,6 @@ impl Replica<'_> {
             self.write_deferred();
         }
         self.log.trim(base);
-        self.checkpoint.take_if(|it| it.op < base);
-        self.pinned.take_if(|it| it.op < base);
+        self.checkpoints.drop_before(base);
     }
 }

@@ -5,10 +5,13 @@
 //! later ones were taken meanwhile, and the log from there. Otherwise a large state would never
 //! arrive before the next checkpoint while the group is under load.
 
+use crate::config::Timing;
 use crate::ids::{Nonce, OpNumber, ReplicaId, Time, View};
+use crate::members::Members;
 use crate::message::{CheckpointChunk, GetCheckpoint, GetState, LogEnd, NewState};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
+use crate::replica::peer::Peer;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
 use crate::replica::state_transfer::pacing::MOST_INSTALL_NS;
 use crate::rules::{Rule, kept};
@@ -97,7 +100,52 @@ impl Chunks {
     }
 }
 
+/// The peers that make progress in fetching state, at one time.
+#[derive(Clone, Copy)]
+pub(super) struct Fetches<'a> {
+    peers: &'a [Peer],
+    members: Members,
+    now: Time,
+    /// The nanoseconds without progress after which a first attempt is given up.
+    timeout: u64,
+}
+
+impl<'a> Fetches<'a> {
+    pub(super) fn of(peers: &'a [Peer], members: Members, now: Time, timing: &Timing) -> Self {
+        let timeout = timing.retry.saturating_mul(PATIENCE);
+        Fetches {
+            peers,
+            members,
+            now,
+            timeout,
+        }
+    }
+
+    /// Each peer and its request. `or_install`: also those that may be installing the state.
+    fn each(self, or_install: bool) -> impl Iterator<Item = (ReplicaId, Question)> + use<'a> {
+        self.members.others().filter_map(move |other| {
+            let peer = &self.peers[other.index()];
+            let shown = peer.shown?;
+            let allowed = peer.follower.may_be_silent_for(self.timeout);
+            let install = if or_install { shown.install } else { 0 };
+            (shown.advanced.plus(allowed).plus(install) > self.now)
+                .then_some((other, shown.question))
+        })
+    }
+
+    /// Whether one fetches the checkpoint at this op.
+    pub(super) fn has(self, checkpoint: OpNumber) -> bool {
+        self.each(false)
+            .any(|(_, request)| matches!(request, Question::Checkpoint(op, _) if op == checkpoint))
+    }
+}
+
 impl Replica<'_> {
+    /// The peers that fetch state or may be installing it, and their requests.
+    fn fetches(&self) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_> {
+        Fetches::of(&self.peers, self.members, self.now, &self.config.timing).each(true)
+    }
+
     /// How many bytes the answer may have. The answer to a repeated question fits one packet, and
     /// the next ones are twice as long each time. A longer answer is many packets, and lost ones
     /// are repaired below the core. But if the answer didn't come in all the time until the
@@ -138,23 +186,9 @@ impl Replica<'_> {
         Some(bytes)
     }
 
-    /// The peers that make progress in fetching state, and their questions. `or_install`: also those that may be installing it.
-    fn fetches(&self, or_install: bool) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_> {
-        let patience = self.config.timing.retry.saturating_mul(PATIENCE);
-        let now = self.now;
-        self.others().filter_map(move |other| {
-            let peer = &self.peers[other.index()];
-            let (shown, allowed) = (peer.shown?, peer.follower.may_be_silent_for(patience));
-            let install = if or_install { shown.install } else { 0 };
-            (shown.advanced.plus(allowed).plus(install) > now).then_some((other, shown.question))
-        })
-    }
-
     /// The peer that needs the log from the lowest op on, and that op.
     pub(in crate::replica) fn furthest_behind(&self) -> Option<(ReplicaId, OpNumber)> {
-        let needed = self
-            .fetches(true)
-            .map(|(peer, question)| (peer, question.op()));
+        let needed = self.fetches().map(|(peer, question)| (peer, question.op()));
         needed.chain(self.paced_peer()).min_by_key(|(_, op)| *op)
     }
 
@@ -178,43 +212,21 @@ impl Replica<'_> {
 
     /// Forgets a peer's last question, unless it still makes progress.
     pub(in crate::replica) fn forget_silent_fetch(&mut self, peer: ReplicaId) {
-        if self.fetches(true).all(|(other, _)| other != peer) {
+        if self.fetches().all(|(other, _)| other != peer) {
             self.peers[peer.index()].shown = None;
-        }
-    }
-
-    fn is_being_fetched(&self, checkpoint: OpNumber) -> bool {
-        self.fetches(false).any(
-            |(_, question)| matches!(question, Question::Checkpoint(op, _) if op == checkpoint),
-        )
-    }
-
-    /// A later checkpoint was taken than `before`, which stays while a peer fetches it. At most one
-    /// earlier checkpoint stays, so a peer that begins meanwhile gets that one too.
-    pub(in crate::replica) fn pin(&mut self, before: Option<Checkpoint>) {
-        self.release_pinned();
-        if self.pinned.is_none() {
-            self.pinned = before.filter(|before| self.is_being_fetched(before.op));
         }
     }
 
     /// Drops the checkpoints that no peer makes progress in fetching.
     pub(in crate::replica) fn release_checkpoints(&mut self) {
-        self.release_pinned();
-        if let Some(latest) = &self.checkpoint
-            && !self.is_being_fetched(latest.op)
-        {
-            self.checkpoint = None;
-        }
+        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        self.checkpoints.release(|op| fetches.has(op));
     }
 
     /// Drops the pinned checkpoint when no peer makes progress in fetching it.
     pub(in crate::replica) fn release_pinned(&mut self) {
-        if let Some(pinned) = &self.pinned
-            && !self.is_being_fetched(pinned.op)
-        {
-            self.pinned = None;
-        }
+        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        self.checkpoints.release_pinned(|op| fetches.has(op));
     }
 
     /// Sends its log to a replica in the same view. During a view change it does so only after it
@@ -378,19 +390,12 @@ impl Replica<'_> {
     /// its beginning, which is taken if there is none.
     fn checkpoint_to_show(&mut self, wanted: Option<(OpNumber, u64)>) -> Option<(Checkpoint, u64)> {
         let least = wanted.map_or(self.settings_since(), |(op, _)| op);
-        let is_kept = |checkpoint: &Checkpoint| checkpoint.op >= least;
-        if !self.checkpoint.iter().chain(&self.pinned).any(is_kept) {
+        if self.checkpoints.first_from(least).is_none() {
             self.keep_checkpoint();
         }
-        let kept = || self.checkpoint.iter().chain(&self.pinned);
-        if let Some((op, offset)) = wanted
-            && let Some(checkpoint) = kept().find(|checkpoint| checkpoint.op == op)
-        {
-            return Some((checkpoint.clone(), offset));
-        }
-        let later = |checkpoint: &&Checkpoint| checkpoint.op >= least;
-        let checkpoint = kept().filter(later).min_by_key(|checkpoint| checkpoint.op);
-        checkpoint.map(|checkpoint| (checkpoint.clone(), 0))
+        let checkpoint = self.checkpoints.first_from(least)?;
+        let asked = wanted.filter(|(op, _)| *op == checkpoint.op);
+        Some((checkpoint.clone(), asked.map_or(0, |(_, offset)| offset)))
     }
 
     /// Of another view, from beyond this log, or of a checkpoint that isn't known here.
