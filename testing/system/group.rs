@@ -18,6 +18,7 @@ mod load;
 mod loading;
 mod members;
 mod mixed;
+mod names;
 mod network;
 mod pause;
 mod pod;

@@ -308,9 +308,12 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         Ok(prepared) => prepared,
         Err(error) => {
             words.last(&format!("{error:#}"));
-            // The resolver may know the name when the next start asks it.
-            let unknown = matches!(error.downcast_ref(), Some(ResolveError::Unknown { .. }));
-            return ExitCode::from(if unknown { 1 } else { USAGE });
+            // The resolver may know the name at the next start, or the network may be up.
+            let may_pass = matches!(
+                error.downcast_ref(),
+                Some(RunError::Resolve(ResolveError::Unknown { .. }) | RunError::Replica(_))
+            );
+            return ExitCode::from(if may_pass { 1 } else { USAGE });
         }
     };
     let first = front
@@ -447,8 +450,8 @@ impl Checked {
         let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
         let credentials = credentials.as_deref();
         let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials)?;
-        // The library decides whether the replica can start without some name.
-        let replicas = config.resolve_known()?.0;
+        let state_dir = arguments.state_dir();
+        let replicas = electrode::replica_addresses(&config, index, &state_dir, keys.own)?;
         sentinel::check_family(
             arguments,
             config.cluster.is_some(),
@@ -476,7 +479,7 @@ fn builder<S: StateMachine>(
     words: &log::Words,
 ) -> Builder<S> {
     let mut builder = electrode::Replica::builder(machine)
-        .group(checked.config)
+        .resolved_group(checked.config, checked.replicas)
         .index(arguments.index)
         .name(arguments.app.to_string())
         .state_dir(arguments.state_dir())

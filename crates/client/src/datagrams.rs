@@ -88,8 +88,14 @@ impl Datagrams {
             SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
             SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
         };
-        let socket = UdpSocket::bind((any, 0))?;
-        never_fragment(&socket, peer.is_ipv6())?;
+        Datagrams::at((any, 0).into())
+    }
+
+    /// A socket at a free port of this address's host.
+    pub(crate) fn at(mut source: SocketAddr) -> io::Result<Datagrams> {
+        source.set_port(0);
+        let socket = UdpSocket::bind(source)?;
+        never_fragment(&socket, source.is_ipv6())?;
         // The parts of a long answer come all at once. Without the privilege it is the system's limit.
         let _ = set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| set_socket_recv_buffer_size(&socket, QUEUE_BYTES));
@@ -109,6 +115,10 @@ impl Datagrams {
     pub(crate) fn with_key(mut self, key: Option<ClientKey>) -> Datagrams {
         self.endpoint.set_key(key.as_ref());
         Datagrams { key, ..self }
+    }
+
+    pub(crate) fn key(&self) -> Option<&ClientKey> {
+        self.key.as_ref()
     }
 
     pub(crate) fn encrypts(&self) -> bool {

@@ -104,6 +104,16 @@ impl Membership {
         })
     }
 
+    /// The same, with requests that leave from this address's host. A reply then shows that the
+    /// group reaches that host.
+    ///
+    /// # Errors
+    /// The address isn't one of this machine.
+    pub fn sending_from(mut self, source: SocketAddr) -> Result<Membership, MembershipError> {
+        self.socket = Datagrams::at(source)?.with_key(self.socket.key().cloned());
+        Ok(self)
+    }
+
     /// Whether its requests are encrypted.
     #[must_use]
     pub fn encrypts(&self) -> bool {
@@ -146,6 +156,8 @@ impl Membership {
                 }
             }
             let Some(epoch) = &newest else {
+                // A round in which nothing could be sent has taken no time.
+                thread::sleep(round.saturating_duration_since(Instant::now()));
                 continue;
             };
             // The newest list may have addresses that weren't asked.
@@ -176,7 +188,8 @@ impl Membership {
     }
 
     /// Has the group list a member at another address. The member has to be silent at its old one. It
-    /// keeps its vote, and its state if it still has that. Returns the epoch that began with it.
+    /// keeps its vote, and its state if it still has that. Returns the epoch that began with it. The
+    /// request has to [leave from](Membership::sending_from) the new address.
     ///
     /// # Errors
     /// As for [`Membership::change`].

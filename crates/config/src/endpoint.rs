@@ -1,7 +1,7 @@
 //! `host:port` as it is written; the name isn't resolved.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV6};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV6};
 
 /// The address of a replica: a name or address, and a UDP port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -36,6 +36,11 @@ impl Endpoint {
     #[must_use]
     pub fn is_none(&self) -> bool {
         self.port == 0
+    }
+
+    /// Whether the host is a name, whose addresses may change.
+    pub(crate) fn is_name(&self) -> bool {
+        self.host.parse::<IpAddr>().is_err()
     }
 
     pub(crate) fn parse(text: &str) -> Result<Endpoint, EndpointError> {

@@ -82,6 +82,7 @@ impl Config {
                 error,
             })?);
         }
+        self.demote_loopback(&mut candidates);
         let mut addresses = self.choose(&candidates)?;
         for address in addresses.iter_mut().filter(|it| it.port() == 0) {
             *address = NOWHERE;
@@ -131,7 +132,7 @@ impl Config {
     #[must_use]
     pub fn has_names(&self) -> bool {
         let mut listed = self.replicas.iter().filter(|endpoint| !endpoint.is_none());
-        listed.any(|endpoint| endpoint.host.parse::<IpAddr>().is_err())
+        listed.any(Endpoint::is_name)
     }
 
     /// The addresses now, in the family of `before`, an earlier result of [`Config::resolve`]. A
@@ -146,6 +147,23 @@ impl Config {
             found.find(|it| it.is_ipv6() == ipv6).unwrap_or(*before)
         });
         each.collect()
+    }
+
+    /// A machine's hosts file often gives loopback for its own name. Beside replicas that aren't on loopback,
+    /// such an address is a name's last choice, and doesn't decide the family.
+    fn demote_loopback(&self, candidates: &mut [Vec<SocketAddr>]) {
+        let is_loopback = |address: &SocketAddr| address.ip().is_loopback();
+        let is_real = |address: &SocketAddr| address.port() != 0 && !is_loopback(address);
+        if !candidates.iter().any(|found| found.iter().all(is_real)) {
+            return;
+        }
+        for (endpoint, found) in self.replicas.iter().zip(candidates) {
+            if endpoint.is_name() && found.iter().any(is_loopback) {
+                found.push((Ipv4Addr::LOCALHOST, endpoint.port).into());
+                found.push((Ipv6Addr::LOCALHOST, endpoint.port).into());
+                found.sort_by_key(is_loopback);
+            }
+        }
     }
 
     /// The first address of each replica, in a family that all of them have.

@@ -9,6 +9,7 @@ mod encryption;
 mod in_parts;
 mod keyring;
 mod members;
+mod moves;
 mod roster;
 
 use std::collections::BTreeMap;
@@ -65,6 +66,8 @@ pub struct Door {
     client_keys: Option<Arc<ClientKeys>>,
     admins: admins::Admins,
     roster: Roster,
+    /// Whether a request to list a member at an address has to come from that address's host.
+    checks_moves: bool,
     /// The latest authentic message that was refused for its source.
     outsider: Option<(SocketAddr, Envelope)>,
     /// The replicas that get what goes to all.
@@ -187,6 +190,7 @@ impl Door {
             members: Members::of(epoch, index),
             client_keys: None,
             roster: Roster::new(index),
+            checks_moves: false,
             outsider: None,
             others: Vec::new(),
             reached: [].into(),
@@ -395,6 +399,9 @@ impl Door {
         received: &Received,
         machine: &AnyMachine<'_>,
     ) -> Option<Received> {
+        if let Some(refusal) = self.refuses_move(view, received) {
+            return Some(refusal);
+        }
         let (question, op) = match received {
             Received::Register { token, .. } => (Question::registration(*token), None),
             Received::Request {

@@ -154,6 +154,7 @@ pub struct Driver<'m> {
     next_heard: Time,
     /// Before this time no outsider gets a reply.
     next_outsider: Time,
+    replacement: addresses::Replacement,
     /// The ring has more than a turn could take.
     ring_left: bool,
     /// Whether the disk hangs, as the core was told.
@@ -238,6 +239,7 @@ impl<'m> Driver<'m> {
             commit: OpNumber(0),
             next_heard: now,
             next_outsider: Time(0),
+            replacement: Default::default(),
             ring_left: false,
             disk_hangs: false,
             log_bounds: Default::default(),

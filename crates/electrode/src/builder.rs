@@ -56,6 +56,7 @@ pub struct Builder<S> {
 enum Group {
     File(PathBuf),
     Given(Config),
+    Resolved(Config, Vec<SocketAddr>),
 }
 
 impl<S: StateMachine> Builder<S> {
@@ -342,6 +343,13 @@ impl<S: StateMachine> Builder<S> {
         Running::start(options, machine)
     }
 
+    /// The group, with the result of [`replica_addresses`], for a caller that needs that earlier.
+    #[doc(hidden)]
+    pub fn resolved_group(mut self, config: Config, addresses: Vec<SocketAddr>) -> Self {
+        self.group = Some(Group::Resolved(config, addresses));
+        self
+    }
+
     /// The settings for a replica in a test: no fast path, and timeouts that a busy machine meets.
     #[cfg(feature = "testing")]
     pub(crate) fn for_test(mut self) -> Self {
@@ -360,9 +368,10 @@ impl<S: StateMachine> Builder<S> {
     }
 
     fn options(mut self) -> Result<(Options, S), RunError> {
-        let config = match self.group.take().ok_or(RunError::NoConfig)? {
-            Group::File(file) => Config::load(file)?,
-            Group::Given(config) => config,
+        let (config, resolved) = match self.group.take().ok_or(RunError::NoConfig)? {
+            Group::File(file) => (Config::load(file)?, None),
+            Group::Given(config) => (config, None),
+            Group::Resolved(config, addresses) => (config, Some(addresses)),
         };
         for warning in &config.warnings {
             tracing::warn!("{warning}");
@@ -386,7 +395,10 @@ impl<S: StateMachine> Builder<S> {
         let state_dir = self
             .state_dir
             .unwrap_or_else(|| format!("electrode-{index}.state").into());
-        let addresses = addresses(&config, index, &state_dir)?;
+        let addresses = match resolved {
+            Some(addresses) => addresses,
+            None => replica_addresses(&config, index, &state_dir, keys.own)?,
+        };
         let options = Options {
             resolver: crate::client::resolver(&config, &addresses),
             keys,
@@ -497,16 +509,32 @@ impl<P: Release> Builder<P> {
     }
 }
 
-/// The replicas' addresses. A member of a group needs only its own: the name of a machine that is
-/// gone must not keep it from starting.
-fn addresses(config: &Config, index: u8, state_dir: &Path) -> Result<Vec<SocketAddr>, RunError> {
-    let (addresses, unknown) = config.resolve_known()?;
+/// The replicas' addresses, with the one that replica `index` binds. A member of a group needs only its
+/// own: the name of a machine that is gone must not keep it from starting.
+#[doc(hidden)]
+pub fn replica_addresses(
+    config: &Config,
+    index: u8,
+    state_dir: &Path,
+    key: Key,
+) -> Result<Vec<SocketAddr>, RunError> {
+    let (mut addresses, unknown) = config.resolve_known()?;
     let has_own = addresses[usize::from(index)].port() != 0;
     for error in unknown {
         if !has_own || !electrode_replica::inspect::has_member_list(state_dir) {
             return Err(error.into());
         }
         tracing::warn!("{error}; using the address in the member list");
+    }
+    if has_own {
+        let own = ReplicaId(index);
+        let host = &config.replicas[own.index()].host;
+        let key = electrode_client::GroupKey {
+            key,
+            encrypts: config.encrypt,
+        };
+        let chosen = electrode_replica::choose_address(host, own, &addresses, state_dir, key);
+        addresses[own.index()] = chosen.map_err(crate::ReplicaError::from)?;
     }
     Ok(addresses)
 }

@@ -36,6 +36,17 @@ pub enum RunError {
         /// The system's error.
         source: io::Error,
     },
+    /// The replica's name gives no address that another machine could reach.
+    #[error(
+        "`{host}` gives only a loopback address on this machine, and there is no route to the replica at {peer}: put the \
+         machine's real address into /etc/hosts or the configuration"
+    )]
+    OnlyLoopback {
+        /// The replica's name.
+        host: String,
+        /// A replica on another machine.
+        peer: SocketAddr,
+    },
     /// The address for metrics can't be bound.
     #[error("can't serve metrics on {address}: {source}")]
     Metrics {

@@ -92,8 +92,11 @@ pub fn inspect(state_dir: &Path) -> Result<Inspection, SavedError> {
 /// configured addresses.
 #[must_use]
 pub fn has_member_list(state_dir: &Path) -> bool {
-    let promise = read_promise(Directory::new(state_dir));
-    promise.is_ok_and(|promise| promise.is_some_and(|it| it.epoch.is_some()))
+    member_list(state_dir).is_some()
+}
+
+pub(crate) fn member_list(state_dir: &Path) -> Option<std::sync::Arc<electrode_vr::Epoch>> {
+    read_promise(Directory::new(state_dir)).ok()??.epoch
 }
 
 /// How many promises the directory's replica has made, in any release; `None` if that can't be read.

@@ -175,6 +175,7 @@ impl<'m> Process<'m> {
         let secret = clock::secret().map_err(RunError::system("reading /dev/urandom"))?;
         let mut door = Door::new(index, options.keys, secret, &epoch, start);
         door.configure(&configured);
+        door.check_moves();
         door.set_client_keys(client_keys);
         if options.encrypt {
             assert!(
@@ -213,6 +214,7 @@ impl<'m> Process<'m> {
                 }
             })?;
         drop(reading);
+        driver.withhold_replacement(moving.is_pending());
         if options.declines_lease {
             driver.decline_lease();
         }
@@ -645,10 +647,13 @@ impl<'m> Process<'m> {
             key: door.keys().own,
             encrypts: door.encryption() != electrode_driver::Encryption::Off,
         };
-        self.moving.look(now, key, core.epoch(), works);
+        let successor = self.driver.successor();
+        self.moving.look(now, key, core.epoch(), works, successor);
+        let has_list = core.epoch().number > 0;
+        self.driver.withhold_replacement(self.moving.is_pending());
         // In the first epoch replicas compare the addresses that they started with.
         if !works
-            && core.epoch().number > 0
+            && has_list
             && let Some(addresses) = self.resolving.poll(now)
         {
             self.driver.configure(&addresses);

@@ -26,7 +26,7 @@ fn group() -> Option<TestGroup> {
 }
 
 #[track_caller]
-fn shell(host: &Host, script: &str) -> String {
+pub(super) fn shell(host: &Host, script: &str) -> String {
     let output = host.command("sh").args(["-ec", script]).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
     String::from_utf8(output.stdout).unwrap()

@@ -82,6 +82,7 @@ const GATE: &[&str] = &[
     "cli/system::group::keys::",
     "cli/system::group::members::",
     "cli/system::group::mixed::",
+    "cli/system::group::names::",
     "cli/system::group::pause::",
     "cli/system::group::replacement::",
     "cli/system::group::streams::",

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use electrode_fastpath::abi::peers;
+use electrode_vr::Epoch;
 
 use super::{Driver, MS};
 use crate::System;
@@ -12,7 +13,39 @@ use crate::System;
 /// validated.
 const OUTSIDERS_EVERY: u64 = 100 * MS;
 
+/// The news that this replica was replaced, which its system may want to check first.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Replacement {
+    /// Whether the core doesn't get such news for now.
+    is_withheld: bool,
+    /// The successor's address in the latest message that was withheld.
+    successor: Option<SocketAddr>,
+}
+
 impl Driver<'_> {
+    /// Sets whether messages that would stop this replica as replaced are dropped. That is safe, since
+    /// the network may drop them too.
+    pub fn withhold_replacement(&mut self, withholds: bool) {
+        self.replacement.is_withheld = withholds;
+    }
+
+    /// The address of this replica's successor, according to the latest message that was withheld.
+    #[must_use]
+    pub fn successor(&self) -> Option<SocketAddr> {
+        self.replacement.successor
+    }
+
+    /// Whether the message with this epoch is dropped.
+    pub(super) fn withholds(&mut self, epoch: &Epoch) -> bool {
+        let successor = self.core.successor_in(epoch);
+        let address = successor.and_then(|member| member.address.parse().ok());
+        let withholds = self.replacement.is_withheld && address.is_some();
+        if withholds {
+            self.replacement.successor = address;
+        }
+        withholds
+    }
+
     /// The configuration's names resolve to these addresses now.
     pub fn configure(&mut self, addresses: &[SocketAddr]) {
         self.door.configure(addresses);

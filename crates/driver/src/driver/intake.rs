@@ -134,6 +134,7 @@ impl Driver<'_> {
                         self.answers.came_again()
                     }
                     Message::Prepare(_) => self.answers.came_past_kernel(),
+                    Message::NewEpoch(news) if self.withholds(&news.epoch) => return Ok(()),
                     Message::SyncPolicy(policy) => self.look_at_receipts(system, policy.received),
                     _ => {}
                 }

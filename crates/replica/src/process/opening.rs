@@ -1,6 +1,6 @@
 //! What a replica finds on disk at its start. A log is used, set aside or refused, but never ignored.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -100,7 +100,7 @@ pub(super) fn epoch(
     kept: Option<Arc<Epoch>>,
 ) -> Result<(Arc<Epoch>, Vec<SocketAddr>), RunError> {
     let index = options.index;
-    let mut configured = options.replicas.clone();
+    let configured = options.replicas.clone();
     let Some(epoch) = kept else {
         let mut first = Epoch::first(&configured);
         first
@@ -109,17 +109,9 @@ pub(super) fn epoch(
         return Ok((Arc::new(first), configured));
     };
     let member = epoch.member(index);
-    let Some(member) = member.filter(|member| member.standing != Standing::Former) else {
+    if member.is_none_or(|member| member.standing == Standing::Former) {
         let epoch = epoch.number;
         return Err(Stopped::Removed { epoch }.into());
-    };
-    // The configuration may be from before this replica moved.
-    let is_here = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
-    let own = &mut configured[index.index()];
-    if !is_here(own)
-        && let Some(listed) = member.address.parse().ok().filter(is_here)
-    {
-        *own = listed;
     }
     let mut addresses = vec![NOWHERE; Members::of(&epoch, index).places()];
     for member in &epoch.members {

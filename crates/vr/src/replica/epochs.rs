@@ -545,7 +545,7 @@ impl Replica<'_> {
         if self.later_epoch.is_some() {
             return;
         }
-        if self.status != Status::Starting && self.is_superseded_in(&epoch) {
+        if self.is_superseded_in(&epoch) {
             return;
         }
         let epoch = Arc::new(epoch);

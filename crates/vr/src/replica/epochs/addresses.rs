@@ -67,15 +67,23 @@ impl Replica<'_> {
         used.or(self.epoch.member(replica).map(|member| &member.address))
     }
 
-    /// Whether a later epoch gives this replica's index to another incarnation. Then it stops.
-    pub(in crate::replica) fn is_superseded_in(&mut self, epoch: &Epoch) -> bool {
+    /// The incarnation to which a later epoch gives this replica's index, if that is another one.
+    #[must_use]
+    pub fn successor_in<'e>(&self, epoch: &'e Epoch) -> Option<&'e Member> {
         let own = self.members.own();
-        let since = epoch.incarnation(own);
+        let is_later = epoch.incarnation(own) > self.epoch.number;
         let elsewhere = |member: &&Member| Some(&member.address) != self.address_of(own);
         let successor = epoch.member(own).filter(elsewhere);
-        let Some(successor) = successor.filter(|_| since > self.epoch.number) else {
+        successor.filter(|_| is_later && self.status != Status::Starting)
+    }
+
+    /// Whether a later epoch gives this replica's index to another incarnation. Then it stops.
+    pub(in crate::replica) fn is_superseded_in(&mut self, epoch: &Epoch) -> bool {
+        let Some(successor) = self.successor_in(epoch) else {
             return false;
         };
+        let own = self.members.own();
+        let since = epoch.incarnation(own);
         self.out.unfit(alloc::format!(
             "it was replaced: since epoch {since}, replica {own} is the one at {}. If this one is to take over again, stop that \
              one, and start this one with an empty state directory",
@@ -93,6 +101,11 @@ impl Replica<'_> {
                 && self.is_ready(replica).is_ok()
         };
         if self.addresses.is_none() || !self.epoch.members.iter().any(has_moved) {
+            return;
+        }
+        // A sole voter is its own quorum, which doesn't show that anybody reaches it.
+        let is_silent = |other| self.is_ready(other).is_err();
+        if self.others().next().is_some() && self.others().all(is_silent) {
             return;
         }
         let changes = self.is_closing() || self.primary.pending.contains_key(&ClientId::GROUP);
