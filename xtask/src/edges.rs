@@ -88,7 +88,8 @@ edges! {
         "electrode-wire"
     ] never LOADERS;
     "electrode-archive" may [
-        "electrode-client", "electrode-config", "electrode-journal", "electrode-replica", "electrode-store", "electrode-vr", "electrode-wire"
+        "electrode-client", "electrode-config", "electrode-journal", "electrode-replica", "electrode-status", "electrode-store",
+        "electrode-vr", "electrode-wire"
     ] never LOADERS;
     "electrode-import" may [
         "electrode", "electrode-redis-machine", "electrode-redis-server", "electrode-replica", "electrode-store", "electrode-vr"

@@ -1,23 +1,15 @@
 //! The metrics of `electrode archive`, as Prometheus text.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
-use std::time::Duration;
 
 use electrode_replica::saved::now;
+use electrode_status::http::{self, NOT_FOUND, OK, Response};
 use electrode_vr::UnixTime;
 
 use super::manifest::Manifest;
-
-/// How long a connection may take for each read and write, and the most bytes of its request.
-const TIMEOUT: Duration = Duration::from_secs(2);
-const HEAD_BYTES: u64 = 8192;
-
-/// At most so many connections are served at a time.
-const THREADS: usize = 4;
 
 #[derive(Clone, Copy, Default)]
 struct Values {
@@ -113,39 +105,10 @@ impl Metrics {
 
     /// Serves them at `/metrics`, until the process ends.
     pub fn serve(&self, address: SocketAddr) -> io::Result<()> {
-        let listener = TcpListener::bind(address)?;
-        for _ in 0..THREADS {
-            let (metrics, listener) = (self.clone(), listener.try_clone()?);
-            // A failed connection concerns only its client.
-            thread::spawn(move || {
-                listener
-                    .incoming()
-                    .flatten()
-                    .for_each(|it| drop(metrics.reply(&it)))
-            });
-        }
-        Ok(())
-    }
-
-    fn reply(&self, mut stream: &TcpStream) -> io::Result<()> {
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
-        let lines = BufReader::new(stream.take(HEAD_BYTES))
-            .lines()
-            .map_while(Result::ok);
-        let head: Vec<_> = lines.take_while(|it| !it.is_empty()).collect();
-        let (status, body) = match head
-            .first()
-            .is_some_and(|it| it.starts_with("GET /metrics"))
-        {
-            true => ("200 OK", self.text()),
-            false => ("404 Not Found", "there is only /metrics\n".to_owned()),
-        };
-        let head = "Content-Type: text/plain; version=0.0.4\r\nConnection: close";
-        let reply = format!(
-            "HTTP/1.1 {status}\r\n{head}\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(reply.as_bytes())
+        let metrics = self.clone();
+        http::spawn(address, move |path| match path {
+            "/metrics" | "/metrics/" => Response::text(OK, metrics.text()),
+            _ => Response::text(NOT_FOUND, "there is only /metrics\n"),
+        })
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod histogram;
 mod history;
+pub mod http;
 pub mod metrics;
 mod page;
 pub mod query;

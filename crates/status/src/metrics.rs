@@ -1,7 +1,6 @@
-//! Pages over a minimal HTTP/1.1: `/` shows the group to people, `/metrics` has this replica's status
+//! A replica's pages: `/` shows the group to people, `/metrics` has this replica's status
 //! as Prometheus text, `/status.json` as JSON. `/healthz` says that the replica's loop runs, and `/readyz`
-//! whether the replica takes part. Bounded in connections, bytes and time; the driver makes the report
-//! when it is asked, so that no counter is shared.
+//! whether the replica takes part. The driver makes the report when it is asked, so that no counter is shared.
 
 pub(crate) mod machine;
 
@@ -15,24 +14,17 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use smol::channel::{Receiver, Sender, bounded};
-use smol::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use smol::{Async, LocalExecutor, Timer};
 
 use crate::histogram::BOUNDS;
 use crate::history::{self, History};
+use crate::http::{self, CONNECTIONS, NOT_FOUND, OK, Response};
 use crate::query::Answer;
 use crate::report::{DriverReport, StatusReport};
 use crate::shards::Shards;
 use crate::{page, query};
 use machine::Machine;
 pub use machine::available_memory;
-
-/// Connections served at a time.
-const CONNECTIONS: usize = 16;
-/// The longest request head, in bytes.
-const HEAD_BYTES: usize = 4096;
-/// The longest that one connection may take.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long the other replicas have to answer.
 const ANSWER: Duration = Duration::from_millis(300);
@@ -109,41 +101,39 @@ impl Site {
         Ok(page::render(&own, &answers?, &others, &history))
     }
 
-    /// The code, the type and the text that answer a request.
-    async fn page(&self, line: &[u8]) -> (&'static str, &'static str, String) {
-        const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-        let mut words = line.split(|byte| *byte == b' ');
-        match (words.next(), words.next()) {
-            (Some(b"GET"), Some(b"/metrics")) => ("200 OK", TEXT, self.metrics().await),
+    async fn page(&self, path: &str) -> Response {
+        let typed = |content_type, body| Response {
+            content_type,
+            ..Response::text(OK, body)
+        };
+        match path {
+            "/metrics" => Response::text(OK, self.metrics().await),
             // The loop makes the report, so a replica that stands still doesn't answer.
-            (Some(b"GET"), Some(b"/healthz")) => {
-                ("200 OK", TEXT, self.report().await.status + "\n")
-            }
+            "/healthz" => Response::text(OK, self.report().await.status + "\n"),
             // The second name is that of release 0.1.0.
-            (Some(b"GET"), Some(b"/readyz" | b"/health")) => {
+            "/readyz" | "/health" => {
                 let report = self.report().await;
-                let code = match report.is_ready() {
-                    true => "200 OK",
-                    false => "503 Service Unavailable",
+                let status = if report.is_ready() {
+                    OK
+                } else {
+                    "503 Service Unavailable"
                 };
                 let reason = report.reason.map(|reason| format!(": {reason}"));
                 let text = format!("{}{}\n", report.status, reason.unwrap_or_default());
-                (code, TEXT, text)
+                Response::text(status, text)
             }
-            (Some(b"GET"), Some(b"/")) => match self.html().await {
-                Ok(page) => ("200 OK", "text/html; charset=utf-8", page),
-                Err(error) => ("500 Internal Server Error", TEXT, format!("{error}\n")),
+            "/" => match self.html().await {
+                Ok(page) => typed("text/html; charset=utf-8", page),
+                Err(error) => Response::text("500 Internal Server Error", format!("{error}\n")),
             },
-            (Some(b"GET"), Some(b"/status.json")) => {
+            "/status.json" => {
                 let report = serde_json::to_string(&self.report().await);
-                ("200 OK", "application/json", report.unwrap_or_default())
+                typed("application/json", report.unwrap_or_default())
             }
-            (Some(b"GET"), _) => (
-                "404 Not Found",
-                TEXT,
-                "there are /, /metrics, /status.json, /healthz and /readyz\n".to_owned(),
+            _ => Response::text(
+                NOT_FOUND,
+                "there are /, /metrics, /status.json, /healthz and /readyz\n",
             ),
-            _ => ("405 Method Not Allowed", TEXT, "only GET\n".to_owned()),
         }
     }
 }
@@ -162,70 +152,11 @@ pub fn start(
     let listener = Async::new(TcpListener::bind(address)?)?;
     let site = Site::new(ask, state_dir);
     executor.spawn(site.clone().remember()).detach();
+    let page = async move |path: &str| site.page(path).await;
     executor
-        .spawn(serve(listener, executor.clone(), site))
+        .spawn(http::serve(listener, executor.clone(), page))
         .detach();
     Ok(requests)
-}
-
-/// Serves until the executor is dropped.
-pub(crate) async fn serve(
-    listener: Async<TcpListener>,
-    executor: Rc<LocalExecutor<'static>>,
-    site: Site,
-) {
-    let (permit, permits) = bounded::<()>(CONNECTIONS);
-    loop {
-        // A slot is taken before accepting: connections over the bound wait in the kernel's queue.
-        if permit.send(()).await.is_err() {
-            return;
-        }
-        match listener.accept().await {
-            Ok((connection, _)) => {
-                let (permits, site) = (permits.clone(), site.clone());
-                executor
-                    .spawn(async move {
-                        let timeout = async {
-                            Timer::after(PATIENCE).await;
-                            Err(io::ErrorKind::TimedOut.into())
-                        };
-                        if let Err(error) =
-                            smol::future::or(answer(connection, &site), timeout).await
-                        {
-                            tracing::debug!("metrics: {error}");
-                        }
-                        let _ = permits.try_recv();
-                    })
-                    .detach();
-            }
-            Err(error) => {
-                tracing::warn!("metrics: {error}");
-                let _ = permits.try_recv();
-                Timer::after(Duration::from_secs(1)).await;
-            }
-        }
-    }
-}
-
-async fn answer(mut connection: Async<std::net::TcpStream>, site: &Site) -> io::Result<()> {
-    let mut head = Vec::new();
-    let mut chunk = [0; 512];
-    while !head.windows(4).any(|window| window == b"\r\n\r\n") {
-        let read = connection.read(&mut chunk).await?;
-        if read == 0 || head.len() + read > HEAD_BYTES {
-            return Err(io::Error::other("the request's head doesn't end"));
-        }
-        head.extend_from_slice(&chunk[..read]);
-    }
-    let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let (status, kind, body) = site.page(line).await;
-    let response = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
-        body.len()
-    );
-    connection.write_all(response.as_bytes()).await?;
-    connection.flush().await
 }
 
 /// The report in Prometheus' text format.
