@@ -174,7 +174,8 @@ fn serve(arguments: &Dev) -> Result<()> {
     http.forward(&routes)?;
 
     let start = |(shard, group)| {
-        Supervisor::start(group, shards.as_ref().map(|_| shard), Arc::clone(&routes))
+        let shard = shards.as_ref().map(|_| shard);
+        Supervisor::new(group, shard, Arc::clone(&routes), lab.scratch())
     };
     let mut supervisors = groups
         .into_iter()
@@ -183,7 +184,7 @@ fn serve(arguments: &Dev) -> Result<()> {
         .collect::<Result<Vec<_>>>()?;
     let mut announced = false;
     while !signals.ask_to_stop(&supervisors)? {
-        std::thread::sleep(supervisor::POLL);
+        std::thread::sleep(crate::supervised::POLL);
         supervisors.iter_mut().try_for_each(Supervisor::step)?;
         let ready = supervisors
             .iter()

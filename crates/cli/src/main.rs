@@ -29,6 +29,7 @@ mod restore;
 mod settings;
 mod signals;
 mod status;
+mod supervised;
 mod transfer_primary;
 mod users;
 mod wait_normal;

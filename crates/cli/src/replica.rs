@@ -228,8 +228,8 @@ pub(crate) struct Replica {
     #[argh(switch)]
     decline_lease: bool,
 
-    /// timeout of systemd's watchdog in seconds, if the unit has a watchdog (default: the unit's timeout; if the log is
-    /// on disk, at most 10 of its seconds, multiplied by --timeout-factor)
+    /// seconds after which systemd's watchdog, or the process that runs the shards, ends a hung replica (default: the
+    /// unit's timeout, or 120; if the log is on disk, at most 10, multiplied by --timeout-factor)
     #[argh(option)]
     watchdog_seconds: Option<u32>,
 

@@ -1,21 +1,17 @@
-//! Restarts replicas that exit, and reports what happens to the group.
+//! Runs a group's [`Supervised`] replicas, and reports what happens to the group.
 
-use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use electrode_local::{Group, are_ready, is_ready};
 use electrode_replica::{ClusterReport, StatusReport};
-use signal_hook::consts::{SIGKILL, SIGTERM};
 
 use super::forward::Routes;
 use super::{REPLICAS, say};
-use crate::arguments::USAGE;
-
-/// The pause between two looks at the group.
-pub(super) const POLL: Duration = Duration::from_millis(100);
+use crate::supervised::Supervised;
 
 /// How long a killed replica stays down: long enough to watch the others continue.
 const DOWN: Duration = Duration::from_secs(2);
@@ -26,50 +22,41 @@ const BACKOFF: Duration = Duration::from_millis(250);
 /// Failed starts in a row after which `dev` gives up.
 const MAX_FAILURES: u32 = 5;
 
-/// A replica that exits with an error sooner than this has failed to start.
-const STARTED: Duration = Duration::from_secs(30);
-
 /// If the group isn't ready after this time, its state is printed.
 const SLOW: Duration = Duration::from_secs(30);
-
-struct Replica {
-    /// When it was started; if it is down, when it will be.
-    start: Instant,
-    failures: u32,
-    /// Whether it has exited, and wasn't ready since.
-    away: bool,
-}
 
 pub(super) struct Supervisor {
     group: Group,
     /// Its number, in a cluster.
     shard: Option<usize>,
     routes: Arc<Routes>,
-    replicas: [Replica; REPLICAS],
+    replicas: Vec<Supervised>,
+    /// For each replica, whether it has exited, and wasn't ready since.
+    away: [bool; REPLICAS],
     primary: Option<usize>,
     /// When to report that the group isn't ready yet.
     slow: Option<Instant>,
 }
 
 impl Supervisor {
-    pub(super) fn start(
-        mut group: Group,
+    /// The replicas start at the first step. Their sockets are in `scratch`.
+    pub(super) fn new(
+        group: Group,
         shard: Option<usize>,
         routes: Arc<Routes>,
+        scratch: &Path,
     ) -> Result<Supervisor> {
-        group.start_all()?;
-        let start = Instant::now();
+        let socket = |index| scratch.join(format!("{}.{index}", shard.unwrap_or(0)));
+        let replicas = (0..REPLICAS).map(|index| Supervised::new(&socket(index)));
+        let replicas: Result<_, _> = replicas.collect();
         Ok(Supervisor {
             group,
             shard,
             routes,
-            replicas: std::array::from_fn(|_| Replica {
-                start,
-                failures: 0,
-                away: false,
-            }),
+            replicas: replicas.context("creating a socket in $TMPDIR")?,
+            away: [false; REPLICAS],
             primary: None,
-            slow: Some(start + SLOW),
+            slow: Some(Instant::now() + SLOW),
         })
     }
 
@@ -93,9 +80,13 @@ impl Supervisor {
         for index in 0..REPLICAS {
             if let Some(status) = self.group.reap(index)? {
                 self.on_exit(index, status)?;
+            } else if let Some(timeout) = self.replicas[index].poll() {
+                self.say(&format!("replica {index} has hung for {timeout:?}"));
             }
-            if self.group.pid(index).is_none() && self.replicas[index].start <= Instant::now() {
-                self.group.start(index)?;
+            if self.replicas[index].is_due() {
+                let command = self.group.command(index);
+                self.replicas[index]
+                    .start(command, |command| self.group.start_command(index, command))?;
             }
         }
         let reports = self.group.reports(&self.group.live())?;
@@ -104,20 +95,16 @@ impl Supervisor {
     }
 
     fn on_exit(&mut self, index: usize, status: ExitStatus) -> Result<()> {
-        let replica = &mut self.replicas[index];
-        let stopped = status.success() || matches!(status.signal(), Some(SIGKILL | SIGTERM));
-        let failed = !stopped && replica.start.elapsed() < STARTED;
-        replica.failures = if failed { replica.failures + 1 } else { 0 };
-        // With this exit code a replica says that another start won't help.
-        if status.code() == Some(USAGE.into()) || replica.failures == MAX_FAILURES {
+        let pause = |failures| match failures {
+            0 => Some(DOWN),
+            MAX_FAILURES => None,
+            _ => Some(BACKOFF * (1 << (failures - 1))),
+        };
+        let Some(pause) = self.replicas[index].on_exit(status, pause) else {
             let log = self.group.log_tail(index, 3);
             bail!("replica {index} can't start ({status}). Its log ends:\n{log}");
-        }
-        let pause = match replica.failures {
-            0 => DOWN,
-            failures => BACKOFF * (1 << (failures - 1)),
         };
-        (replica.start, replica.away) = (Instant::now() + pause, true);
+        self.away[index] = true;
         self.say(&format!(
             "replica {index} exited ({status}); restarting it in {pause:?}"
         ));
@@ -145,7 +132,7 @@ impl Supervisor {
             };
             if reports.len() == REPLICAS && are_ready(&reports) && reports.iter().all(has_joined) {
                 self.primary = primary.map(|report| report.index.into());
-                self.replicas.iter_mut().for_each(|it| it.away = false);
+                self.away = [false; REPLICAS];
             } else if self.slow.take_if(|slow| *slow < Instant::now()).is_some() {
                 self.say(&format!(
                     "The group isn't ready yet:\n{}",
@@ -162,7 +149,7 @@ impl Supervisor {
             ));
         }
         for report in reports.iter().filter(|report| is_ready(report)) {
-            if std::mem::take(&mut self.replicas[usize::from(report.index)].away) {
+            if std::mem::take(&mut self.away[usize::from(report.index)]) {
                 self.say(&format!(
                     "replica {} (pid {}) is back, as {}",
                     report.index,

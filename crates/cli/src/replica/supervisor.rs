@@ -1,11 +1,10 @@
-//! Runs a process for each shard of a line `shards`. To each it is what systemd is to one replica: it restarts it, and
-//! has a watchdog for it. To systemd it is one service. So a shard that fails leaves the others running.
+//! Runs a [`Supervised`] process for each shard of a line `shards`. To systemd it is one service. So a shard that fails
+//! leaves the others running.
 
 use std::env;
 use std::io;
-use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitCode, ExitStatus};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -15,8 +14,8 @@ use electrode::Config;
 use electrode_config::{SHARDS_FILE, recorded_shards, with_shards};
 use electrode_replica::notify_manager;
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getppid};
+use nix::sys::signal::Signal;
+use nix::unistd::getppid;
 use tempfile::TempDir;
 
 use super::log::Words;
@@ -24,9 +23,7 @@ use super::shard_count::{Wanted, look};
 use super::{Replica, directories, shards};
 use crate::arguments::{USAGE, config_path};
 use crate::signals::effects::{self, Effect, Receiver};
-
-/// The pause between two looks at the processes.
-const TICK: Duration = Duration::from_millis(100);
+use crate::supervised::{POLL, Process, Supervised};
 
 /// The pause before a process is started again.
 const RESTART: Duration = Duration::from_secs(1);
@@ -50,140 +47,54 @@ pub(super) fn end_with_it() -> Result<bool> {
     Ok(false)
 }
 
-/// A process, and what it has told.
-struct Process {
-    child: Child,
-    is_ready: bool,
-    is_stopping: bool,
-    status: String,
-    /// The timeout of its watchdog, and when that was last fed.
-    watchdog: Option<Duration>,
-    fed: Instant,
-}
-
 struct Shard {
     number: u16,
-    socket: (UnixDatagram, PathBuf),
-    process: Option<Process>,
-    /// When it is started; `None`: another start won't help.
-    due: Option<Instant>,
-}
-
-fn microseconds(text: &str) -> Option<Duration> {
-    Some(Duration::from_micros(
-        text.parse().ok().filter(|it| *it > 0)?,
-    ))
-}
-
-impl Process {
-    fn signal(&self, signal: Signal) {
-        // It exists until it is waited for.
-        let _ = kill(Pid::from_raw(self.child.id().cast_signed()), signal);
-    }
-
-    fn take(&mut self, line: &str) {
-        match line.split_once('=') {
-            Some(("READY", _)) => (self.is_ready, self.fed) = (true, Instant::now()),
-            Some(("STOPPING", _)) => self.is_stopping = true,
-            Some(("STATUS", status)) => status.clone_into(&mut self.status),
-            Some(("WATCHDOG", _)) => self.fed = Instant::now(),
-            Some(("WATCHDOG_USEC", time)) => self.watchdog = microseconds(time),
-            Some(("EXTEND_TIMEOUT_USEC", _)) => notify_manager(line),
-            _ => {}
-        }
-    }
+    supervised: Supervised,
+    child: Option<Child>,
 }
 
 impl Shard {
-    fn new(number: u16, directory: &Path) -> io::Result<Shard> {
-        let path = directory.join(number.to_string());
-        // A removed shard may have had this number.
-        let _ = std::fs::remove_file(&path);
-        let socket = UnixDatagram::bind(&path)?;
-        socket.set_nonblocking(true)?;
-        Ok(Shard {
-            number,
-            socket: (socket, path),
-            process: None,
-            due: Some(Instant::now()),
-        })
-    }
-
     fn start(&mut self, program: &Path) {
+        let number = self.number;
         let mut command = Command::new(program);
         command
             .args(env::args_os().skip(1))
-            .args(["--shard", &self.number.to_string()]);
-        command
+            .args(["--shard", &number.to_string()])
             .env(PARENT, std::process::id().to_string())
-            .env("NOTIFY_SOCKET", &self.socket.1);
-        // So a terminal's signals reach it only through the supervisor.
-        match command.env_remove("WATCHDOG_PID").process_group(0).spawn() {
-            Ok(child) => {
-                self.process = Some(Process {
-                    child,
-                    is_ready: false,
-                    is_stopping: false,
-                    status: "starting".into(),
-                    watchdog: env::var("WATCHDOG_USEC")
-                        .ok()
-                        .as_deref()
-                        .and_then(microseconds),
-                    fed: Instant::now(),
-                });
-            }
-            Err(error) => {
-                tracing::error!(
-                    "shard {}: starting {}: {error}",
-                    self.number,
-                    program.display()
-                );
-                self.due = Some(Instant::now() + RESTART);
-            }
+            // So a terminal's signals reach it only through the supervisor.
+            .process_group(0);
+        let spawn = |mut command: Command| io::Result::Ok(self.child.insert(command.spawn()?).id());
+        if let Err(error) = self.supervised.start(command, spawn) {
+            tracing::error!("shard {number}: starting {}: {error}", program.display());
+            self.supervised.due = Some(Instant::now() + RESTART);
         }
     }
 
-    /// Reads what the process has told. Returns its exit status once.
+    /// Returns the process's exit status once.
     fn poll(&mut self) -> io::Result<Option<ExitStatus>> {
-        let (Some(process), mut message) = (&mut self.process, [0; 4096]) else {
-            return Ok(None);
-        };
-        let status = process.child.try_wait()?;
-        while let Ok(length) = self.socket.0.recv(&mut message) {
-            String::from_utf8_lossy(&message[..length])
-                .lines()
-                .for_each(|line| process.take(line));
-        }
-        let is_watched = status.is_none() && process.is_ready && !process.is_stopping;
-        if let Some(timeout) = process
-            .watchdog
-            .take_if(|it| is_watched && process.fed.elapsed() > *it)
-        {
+        let status = self.child.as_mut().map_or(Ok(None), Child::try_wait)?;
+        if let Some(status) = status {
+            self.child = None;
+            self.supervised.on_exit(status, |_| Some(RESTART));
+        } else if let Some(timeout) = self.supervised.poll() {
             tracing::error!("shard {} has hung for {timeout:?}: ending it", self.number);
-            process.signal(Signal::SIGABRT);
-            process.signal(Signal::SIGCONT);
         }
-        self.process.take_if(|_| status.is_some());
         Ok(status)
     }
 
-    fn on_exit(&mut self, status: ExitStatus) {
-        self.due = (status.code() != Some(USAGE.into())).then(|| Instant::now() + RESTART);
-        match self.due {
-            Some(_) => tracing::warn!(
-                "shard {} has ended ({status}): starting it again",
-                self.number
-            ),
-            None => tracing::error!(
-                "shard {} can't start: correct the cause, and send SIGHUP",
-                self.number
-            ),
+    fn log_exit(&self, status: ExitStatus) {
+        let number = self.number;
+        match self.supervised.due {
+            Some(_) => tracing::warn!("shard {number} has ended ({status}): starting it again"),
+            None => {
+                tracing::error!("shard {number} can't start: correct the cause, and send SIGHUP")
+            }
         }
     }
 
     /// Why it doesn't serve.
     fn trouble(&self) -> Option<&str> {
-        match (&self.process, self.due) {
+        match (&self.supervised.process, self.supervised.due) {
             (Some(process), _) => (!process.is_ready).then_some(&*process.status),
             (None, Some(_)) => Some("starting"),
             (None, None) => Some("it can't start: see the log"),
@@ -245,7 +156,7 @@ impl Supervisor<'_> {
         let machine = self.arguments.state_dir();
         while let Some(shard) = self.leaving.last_mut() {
             shard.poll()?;
-            if shard.process.is_some() {
+            if shard.child.is_some() {
                 return Ok(());
             }
             directories::retire(&machine, shard.number)?;
@@ -290,7 +201,7 @@ impl Supervisor<'_> {
         self.leaving = self.shards.split_off(count.into());
         self.leaving
             .iter()
-            .flat_map(|shard| &shard.process)
+            .flat_map(|shard| &shard.supervised.process)
             .for_each(|process| process.signal(Signal::SIGTERM));
         if let Wanted::Exactly(_) = wanted {
             let mut left_over = directories::shards_in(machine)
@@ -303,21 +214,29 @@ impl Supervisor<'_> {
 
     fn grow(&mut self, count: u16) -> Result<()> {
         for number in (0..count).skip(self.shards.len()) {
-            self.shards.push(
-                Shard::new(number, self.directory.path())
-                    .context("creating a socket in $TMPDIR")?,
-            );
+            let socket = self.directory.path().join(number.to_string());
+            self.shards.push(Shard {
+                number,
+                supervised: Supervised::new(&socket).context("creating a socket in $TMPDIR")?,
+                child: None,
+            });
         }
         Ok(())
     }
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.shards.iter().filter_map(|it| it.process.as_ref())
+        self.shards
+            .iter()
+            .flat_map(|shard| &shard.supervised.process)
     }
 
     fn run(mut self, words: &Words) -> Result<ExitCode> {
         let program = env::current_exe().context("finding this program")?;
-        while self.shards.iter().any(|it| it.due.is_some()) {
+        while self
+            .shards
+            .iter()
+            .any(|shard| shard.supervised.due.is_some())
+        {
             while let Some(signal) = self.signals.receive()? {
                 match signal.effect() {
                     Effect::Stop => return self.stop(),
@@ -327,9 +246,9 @@ impl Supervisor<'_> {
             }
             for shard in &mut self.shards {
                 if let Some(status) = shard.poll()? {
-                    shard.on_exit(status);
+                    shard.log_exit(status);
                 }
-                if shard.process.is_none() && shard.due.is_some_and(|it| it <= Instant::now()) {
+                if shard.supervised.is_due() {
                     shard.start(&program);
                 }
             }
@@ -341,7 +260,7 @@ impl Supervisor<'_> {
                 );
             }
             self.report();
-            thread::sleep(TICK);
+            thread::sleep(POLL);
         }
         Ok(ExitCode::from(USAGE))
     }
@@ -357,7 +276,10 @@ impl Supervisor<'_> {
         let first = troubles
             .first()
             .map(|(shard, why)| format!("; shard {}: {why}", shard.number));
-        let is_ready = ready > 0 && troubles.iter().all(|(shard, _)| shard.due.is_none());
+        let is_ready = ready > 0
+            && troubles
+                .iter()
+                .all(|(shard, _)| shard.supervised.due.is_none());
         notify_manager(&format!(
             "WATCHDOG=1\nSTATUS={ready} of {all} shards are ready{}\n{}",
             first.unwrap_or_default(),
@@ -368,9 +290,9 @@ impl Supervisor<'_> {
     fn reload(&mut self, words: &Words) {
         words.reload().inspect(|reload| reload());
         self.processes().for_each(|it| it.signal(Signal::SIGHUP));
-        self.shards
-            .iter_mut()
-            .for_each(|it| it.due = it.due.or(Some(Instant::now())));
+        for shard in &mut self.shards {
+            shard.supervised.due.get_or_insert_with(Instant::now);
+        }
         match self
             .load()
             .and_then(|config| shards::count(self.arguments, &config))
@@ -386,7 +308,7 @@ impl Supervisor<'_> {
         self.shards.append(&mut self.leaving);
         let (mut has_failed, mut is_first) = (false, true);
         while self.processes().next().is_some() {
-            thread::sleep(TICK);
+            thread::sleep(POLL);
             for shard in &mut self.shards {
                 has_failed |= shard.poll()?.is_some_and(|it| !it.success());
             }

@@ -164,6 +164,19 @@ fn started() -> Machines {
 }
 
 #[test]
+fn a_hung_shard_is_restarted_without_systemd() {
+    let mut machines = Machines::with(&[SMALL_LIMIT, "--watchdog-seconds=5"]);
+    machines.configure([Some(0), None, None, None], 2);
+    machines.start(0);
+    machines.run("cluster check", "one owner");
+    let pid = || Some(machines.reports(1).first()?.pid);
+    let hung = wait_for("its process", pid);
+    signal(hung, Signal::SIGSTOP);
+    wait_for("its next process", || pid().filter(|pid| *pid != hung));
+    assert!(!is_running(hung));
+}
+
+#[test]
 fn a_shard_is_restarted_and_a_machine_is_replaced() {
     let mut machines = started();
     let pids = |machines: &Machines| {
