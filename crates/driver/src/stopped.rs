@@ -1,6 +1,6 @@
 //! The reasons for which a driver can't go on, on any system.
 
-use electrode_vr::OpNumber;
+use electrode_vr::{OpNumber, Unfit};
 
 /// The driver can't get ops that the kernel accepted, so that going on could lose acknowledged ops;
 /// or this replica doesn't fit its group.
@@ -12,7 +12,7 @@ pub enum Stopped {
     /// Its settings differ from the others' (protocol.md, rule 23), or its release doesn't know all
     /// operations that the group uses (rule 29). Another start ends in the same way.
     #[error("this replica doesn't match its group: {0}")]
-    Unfit(String),
+    Unfit(Unfit),
     /// It was removed from its group, which works without it. This is no failure.
     #[error(
         "this replica was removed from its group by epoch {epoch}. To bring it back, add it as a \

@@ -1,11 +1,12 @@
 //! The errors of this crate. Their messages say how to fix the problem.
 
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 use electrode_client::ConnectError as SocketError;
 use electrode_config::{ConfigError, ResolveError};
 use electrode_replica::Stopped;
+use electrode_vr::{APP, Unfit};
 
 /// Why a replica didn't start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -46,23 +47,46 @@ pub enum RunError {
 }
 
 /// Why the running replica ended. The message says what happened and how to fix it.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-pub struct ReplicaError(#[from] electrode_replica::RunError);
+#[derive(Debug)]
+pub struct ReplicaError {
+    error: Box<electrode_replica::RunError>,
+    /// A remedy that only this crate knows; often empty.
+    remedy: &'static str,
+}
+
+impl fmt::Display for ReplicaError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.error, self.remedy)
+    }
+}
+
+impl std::error::Error for ReplicaError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.error.source()
+    }
+}
+
+impl From<electrode_replica::RunError> for ReplicaError {
+    fn from(error: electrode_replica::RunError) -> ReplicaError {
+        ReplicaError::explained(error, false)
+    }
+}
 
 impl ReplicaError {
     /// Adds the remedy if the group refuses a replica whose name is that of its type.
-    pub(crate) fn explained(mut error: electrode_replica::RunError, unnamed: bool) -> ReplicaError {
-        if let electrode_replica::RunError::Stopped(Stopped::Unfit(why)) = &mut error
-            && unnamed
-            && why.contains("app is ")
-        {
-            why.push_str(
+    pub(crate) fn explained(error: electrode_replica::RunError, unnamed: bool) -> ReplicaError {
+        let remedy = match &error {
+            electrode_replica::RunError::Stopped(Stopped::Unfit(Unfit::Settings(
+                _,
+                difference,
+            ))) if unnamed && difference.has(APP) => {
                 ". The application's name defaults to that of the Rust type: if you renamed the type, pass its former name to \
-                 `.name(..)`",
-            );
-        }
-        ReplicaError(error)
+                 `.name(..)`"
+            }
+            _ => "",
+        };
+        let error = Box::new(error);
+        ReplicaError { error, remedy }
     }
 
     /// Whether another process holds the replica's port or its state directory.
@@ -70,7 +94,7 @@ impl ReplicaError {
     pub(crate) fn is_in_use(&self) -> bool {
         use electrode_replica::{RunError, StateError};
         matches!(
-            self.0,
+            *self.error,
             RunError::Bind { .. } | RunError::State(StateError::Locked(_))
         )
     }
@@ -79,13 +103,13 @@ impl ReplicaError {
     #[must_use]
     pub fn was_removed(&self) -> bool {
         use electrode_replica::RunError;
-        matches!(self.0, RunError::Stopped(Stopped::Removed { .. }))
+        matches!(*self.error, RunError::Stopped(Stopped::Removed { .. }))
     }
 
     /// Whether another start would fail in the same way until an operator has changed something.
     #[must_use]
     pub fn wants_a_person(&self) -> bool {
-        self.0.wants_a_person()
+        self.error.wants_a_person()
     }
 }
 
@@ -136,4 +160,25 @@ pub enum StatusError {
     /// The system provides no socket.
     #[error("opening a socket: {0}")]
     Socket(#[from] io::Error),
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::{ReplicaId, Terms};
+
+    use super::*;
+
+    #[test]
+    fn only_another_name_of_an_unnamed_application_gets_the_remedy() {
+        let has_remedy = |setting, unnamed| {
+            let own = Terms::default().with(setting, "app is one");
+            let difference = own.difference(&Terms::default().with(setting, "another"));
+            let unfit = Unfit::Settings(ReplicaId(1), difference.unwrap());
+            let error = ReplicaError::explained(Stopped::Unfit(unfit).into(), unnamed);
+            error.to_string().ends_with("`.name(..)`")
+        };
+        assert!(has_remedy(APP, true));
+        assert!(!has_remedy(APP, false));
+        assert!(!has_remedy("greeting", true));
+    }
 }

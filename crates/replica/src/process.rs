@@ -678,7 +678,7 @@ fn is_listed(options: &Options) -> Result<(), RunError> {
 /// The core's configuration.
 fn config(options: &Options, epoch: Arc<Epoch>, fast_path: &FastPath, app: &str) -> Config {
     let terms = Terms::of(&options.limits, &options.timing)
-        .with("app", app)
+        .with(electrode_vr::APP, app)
         .with("replicas", addresses(&options.replicas));
     let terms = match options.durability {
         Durability::Memory => terms.with(IN_MEMORY, "yes"),

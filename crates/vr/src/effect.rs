@@ -288,7 +288,7 @@ pub enum Effect {
     FastPath(FastPathCommand),
     /// This replica can't take part in its group before a person has changed its settings. End its
     /// process, and say why.
-    Unfit(String),
+    Unfit(crate::Unfit),
     /// The group works without this replica, which was removed. End its process.
     Removed {
         /// The epoch that began without it.

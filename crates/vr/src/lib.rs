@@ -29,6 +29,7 @@ pub mod rules;
 pub mod state_machine;
 pub mod status;
 pub mod terms;
+mod unfit;
 
 pub use any_machine::{AnyMachine, AnySnapshot, Guard};
 pub use config::{Config, Durability, Limits, Start, Timing};
@@ -59,4 +60,5 @@ pub use replica::stored::{Backlog, Source, Stored, StoredCheckpoint, StoredError
 pub use replica::{Arriving, Conflicts, Leased, ReadCounts, Replica};
 pub use state_machine::{Context, RestoreError, StateMachine};
 pub use status::{Divergence, Refused, Role, Snapshot, Status};
-pub use terms::{FOUNDS, IN_MEMORY, Past, Terms};
+pub use terms::{APP, FOUNDS, IN_MEMORY, Past, Terms};
+pub use unfit::Unfit;

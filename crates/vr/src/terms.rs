@@ -4,11 +4,15 @@
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::{Limits, Timing};
 use crate::ids::{OpNumber, View};
+
+/// The setting with the name of the state machine.
+pub const APP: &str = "app";
 
 /// The setting by which a release says that it has epochs.
 pub(crate) const EPOCHS: &str = "epochs";
@@ -122,17 +126,38 @@ impl Terms {
         self.0.contains_key(name)
     }
 
-    /// The settings that both sides name with different values, in words; `None` when there are
+    /// The settings that both sides name with different values; `None` when there are
     /// none. A name that only one side has belongs to another release, and isn't compared.
     #[must_use]
-    pub fn difference(&self, theirs: &Terms) -> Option<String> {
+    pub fn difference(&self, theirs: &Terms) -> Option<Difference> {
         let compared = self.0.iter().filter(|(name, _)| *name != LEVEL);
         let differ = compared.filter_map(|(name, own)| {
             let other = theirs.0.get(name).filter(|other| *other != own)?;
-            Some(alloc::format!("{name} is {own} here and {other} there"))
+            Some((name.clone(), [own.clone(), other.clone()]))
         });
-        let differ: Vec<String> = differ.collect();
-        (!differ.is_empty()).then(|| differ.join(", "))
+        let differ: BTreeMap<_, _> = differ.collect();
+        (!differ.is_empty()).then_some(Difference(differ))
+    }
+}
+
+/// The settings in which two replicas differ, each with its value here and there.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Difference(BTreeMap<String, [String; 2]>);
+
+impl Difference {
+    /// Whether this setting differs.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let each = self.0.iter();
+        let each = each
+            .map(|(name, [own, other])| alloc::format!("{name} is {own} here and {other} there"));
+        f.write_str(&each.collect::<Vec<_>>().join(", "))
     }
 }
 

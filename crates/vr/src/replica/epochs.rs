@@ -302,10 +302,7 @@ impl Replica<'_> {
     pub(super) fn is_outdated(&mut self) -> bool {
         let (level, own) = (self.epoch.level(), self.machine.level());
         if level > own {
-            self.out.unfit(alloc::format!(
-                "the group uses operations of level {level}, and this replica knows those up to level {own}. Start a later \
-                 release, or the group's app if this is another one"
-            ));
+            self.out.unfit(crate::Unfit::Level { level, own });
         }
         level > own
     }

@@ -87,7 +87,7 @@ impl Output {
     }
 
     /// Ends this replica's process: a person has to change its settings.
-    pub(super) fn unfit(&mut self, why: String) {
+    pub(super) fn unfit(&mut self, why: crate::Unfit) {
         self.0.push(Effect::Unfit(why));
     }
 

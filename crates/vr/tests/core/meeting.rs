@@ -92,9 +92,9 @@ fn past(promised: u64, view: u64, op: u64) -> Past {
     }
 }
 
-fn unfit(effects: &[Effect]) -> Option<&str> {
+fn unfit(effects: &[Effect]) -> Option<String> {
     effects.iter().find_map(|effect| match effect {
-        Effect::Unfit(why) => Some(why.as_str()),
+        Effect::Unfit(why) => Some(why.to_string()),
         _ => None,
     })
 }
@@ -104,7 +104,7 @@ fn rule_23_a_group_that_works_is_right_and_names_the_setting() {
     let (mut bench, nonce) = back(3);
     let effects = bench.hear(0, answer(nonce, 9, Some(3), Past::default()));
     assert_eq!(
-        unfit(&effects),
+        unfit(&effects).as_deref(),
         Some(
             "replica 0 has other settings: sessions is 8 here and 9 there. Start it with the same settings as the others"
         )

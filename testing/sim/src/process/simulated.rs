@@ -521,7 +521,7 @@ impl Observer for Simulated<'_, '_> {
 impl From<electrode_driver::Stopped> for End {
     fn from(stopped: electrode_driver::Stopped) -> End {
         match stopped {
-            electrode_driver::Stopped::Unfit(why) => End::Unfit(why),
+            electrode_driver::Stopped::Unfit(why) => End::Unfit(why.to_string()),
             electrode_driver::Stopped::Removed { .. } => End::Removed,
             other => End::Stopped(other.to_string()),
         }

@@ -13,6 +13,7 @@ use crate::message::Message;
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
+use crate::unfit::Unfit;
 
 impl Replica<'_> {
     /// Sets the address at which the driver reaches each replica, by index, this one included.
@@ -52,12 +53,8 @@ impl Replica<'_> {
         let Some(epoch) = self.later_epoch.take() else {
             return false;
         };
-        self.out.unfit(alloc::format!(
-            "its state directory is an old copy: it knows epoch {}, in which it was the only member, and the group is in epoch \
-             {epoch}. The group lacks the writes that this replica has taken since its start. Move the directory away, and start \
-             this replica with an empty one and the group's present configuration",
-            self.epoch.number
-        ));
+        let known = self.epoch.number;
+        self.out.unfit(Unfit::OldCopy { known, epoch });
         true
     }
 
@@ -83,12 +80,11 @@ impl Replica<'_> {
             return false;
         };
         let own = self.members.own();
-        let since = epoch.incarnation(own);
-        self.out.unfit(alloc::format!(
-            "it was replaced: since epoch {since}, replica {own} is the one at {}. If this one is to take over again, stop that \
-             one, and start this one with an empty state directory",
-            successor.address
-        ));
+        self.out.unfit(Unfit::Replaced {
+            since: epoch.incarnation(own),
+            own,
+            successor: successor.address.clone(),
+        });
         true
     }
 

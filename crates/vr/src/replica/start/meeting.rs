@@ -10,7 +10,7 @@ use crate::message::{Hello, Message};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
-use crate::terms::{BEGINS_WITH, Past, Terms};
+use crate::terms::{BEGINS_WITH, Difference, Past, Terms};
 
 /// After so many questions the replica no longer waits for the primary's answer: the primary may
 /// have died.
@@ -22,7 +22,7 @@ struct Answer {
     /// The view in which it is normal, if it is.
     view: Option<View>,
     /// The settings that differ.
-    difference: Option<String>,
+    difference: Option<Difference>,
 }
 
 /// The answers to a replica that starts.
@@ -112,16 +112,15 @@ impl Replica<'_> {
         });
         // The settings of a group that works are right, and so are those of a majority in a group
         // that starts.
-        let works = |(_, view, _): &(ReplicaId, Option<View>, &String)| view.is_some();
+        let works = |(_, view, _): &(ReplicaId, Option<View>, &Difference)| view.is_some();
         let judge = differ.clone().find(works);
         let agrees = |it: &Answer| it.view.is_some() && it.difference.is_none();
         let agreed = self.meeting.answers.iter().flatten().any(agrees);
         let majority = differ.clone().nth(self.support()).filter(|_| !agreed);
         let judge = judge.or(majority);
         if let Some((other, _, difference)) = judge {
-            self.out.unfit(alloc::format!(
-                "replica {other} has other settings: {difference}. Start it with the same settings as the others"
-            ));
+            self.out
+                .unfit(crate::Unfit::Settings(other, difference.clone()));
         }
         fits
     }
@@ -202,9 +201,9 @@ impl Replica<'_> {
     }
 
     /// A setting that differs from another replica's.
-    pub(in crate::replica) fn difference(&self) -> Option<&str> {
+    pub(in crate::replica) fn difference(&self) -> Option<&Difference> {
         let answers = self.meeting.answers.iter().flatten();
-        answers.filter_map(|it| it.difference.as_deref()).next()
+        answers.filter_map(|it| it.difference.as_ref()).next()
     }
 
     pub(in crate::replica) fn meeting_reason(&self) -> String {
