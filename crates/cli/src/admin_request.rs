@@ -9,9 +9,10 @@ use anyhow::{Context as _, Result};
 use electrode::blocking::Client;
 use electrode::{ClientKey, Config, RequestError};
 use electrode_redis_machine::settings::shared::admin_ops;
-use electrode_redis_server::cluster::{Change, INCOMPLETE};
+use electrode_redis_server::cluster::Change;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Outcome, Results};
+use electrode_store::error_kind::ErrorKind;
 
 use crate::arguments::{USAGE, client_key, config_path};
 use crate::cluster::catalog;
@@ -20,9 +21,6 @@ use crate::replica::key::group_keys;
 
 /// The pause before a request is repeated that came too early.
 const RETRY: Duration = Duration::from_millis(100);
-
-const TOO_OLD: &str =
-    "the group doesn't run the store, or not all of its replicas run 0.3.0 or later";
 
 /// The options that name a group.
 pub(crate) struct Group<'a> {
@@ -37,12 +35,32 @@ pub(crate) struct Group<'a> {
 pub(crate) enum Failure {
     #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
+    NotYet(String),
+    #[error("the group doesn't run the store, or not all of its replicas run 0.3.0 or later")]
+    TooOld,
     #[error("this needs the group's key: give it with --group-key-file")]
     NoKey,
     #[error("{0}. Is the group running, with 0.3.0 or later and these keys?")]
     Unanswered(RequestError),
     #[error("{0}")]
     Unconfirmed(String),
+    /// A change of a cluster's catalog is made, but some shards lack it.
+    #[error("{0}")]
+    Incomplete(String),
+}
+
+impl Failure {
+    fn of_reply(error: &str) -> Failure {
+        let text = error.strip_prefix("ERR ").unwrap_or(error).to_owned();
+        match ErrorKind::of(error) {
+            ErrorKind::UnknownCommand => Failure::TooOld,
+            ErrorKind::Incomplete => Failure::Incomplete(text),
+            ErrorKind::OutcomeUnknown => Failure::Unconfirmed(text),
+            kind if kind.may_pass() => Failure::NotYet(text),
+            _ => Failure::Refused(text),
+        }
+    }
 }
 
 impl From<RequestError> for Failure {
@@ -119,9 +137,7 @@ pub(crate) fn run_at(
     loop {
         match request(client, &commands, complete) {
             // A group takes a moment for its level after an upgrade, and at any start for the replicas' reports.
-            Err(Failure::Refused(why))
-                if (why == TOO_OLD || why.starts_with("TRYAGAIN")) && Instant::now() < until =>
-            {
+            Err(Failure::TooOld | Failure::NotYet(_)) if Instant::now() < until => {
                 std::thread::sleep(RETRY);
             }
             done => return Ok(done?),
@@ -138,19 +154,12 @@ pub(crate) fn request(
     for part in admin_ops(commands, random()) {
         result = client.request(part)?;
     }
-    let refused = |why: &str| Failure::Refused(why.strip_prefix("ERR ").unwrap_or(why).to_owned());
     match Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
         Some(outcome @ Outcome::Executed { answers, .. }) => {
             let completed = Change::after(commands.list(), outcome, None).and_then(complete);
             let strings = Answers::new(completed.as_deref().unwrap_or(answers)).filter_map(
                 |item| match item {
-                    Answer::Error("ERR unknown command") => Some(Err(refused(TOO_OLD))),
-                    Answer::Error(why)
-                        if why.starts_with(INCOMPLETE) || why.starts_with("UNKNOWN") =>
-                    {
-                        Some(Err(Failure::Unconfirmed(why.into())))
-                    }
-                    Answer::Error(why) => Some(Err(refused(why))),
+                    Answer::Error(why) => Some(Err(Failure::of_reply(why))),
                     Answer::Bulk(text) => Some(Ok(text.to_vec())),
                     Answer::Integer(number) => Some(Ok(number.to_string().into_bytes())),
                     _ => None,
@@ -158,11 +167,11 @@ pub(crate) fn request(
             );
             strings.collect()
         }
-        Some(Outcome::Refused(why)) => Err(refused(why)),
-        _ if result == batch::LOCAL_RESULT => Err(refused(
-            "the reply is longer than 1 MiB: ask the Redis port",
+        Some(Outcome::Refused(why)) => Err(Failure::of_reply(why)),
+        _ if result == batch::LOCAL_RESULT => Err(Failure::Refused(
+            "the reply is longer than 1 MiB: ask the Redis port".into(),
         )),
-        _ => Err(refused(TOO_OLD)),
+        _ => Err(Failure::TooOld),
     }
 }
 
@@ -174,8 +183,8 @@ pub(crate) fn finish(command: &str, done: Result<String>) -> ExitCode {
     };
     eprintln!("electrode {command}: {error:#}");
     ExitCode::from(match error.downcast_ref() {
-        Some(Failure::Refused(_)) => 1,
-        Some(Failure::Unanswered(_) | Failure::Unconfirmed(_)) => 3,
+        Some(Failure::Refused(_) | Failure::NotYet(_) | Failure::TooOld) => 1,
+        Some(Failure::Unanswered(_) | Failure::Unconfirmed(_) | Failure::Incomplete(_)) => 3,
         Some(Failure::NoKey) | None => USAGE,
     })
 }

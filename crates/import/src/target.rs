@@ -7,6 +7,7 @@ use electrode::Client;
 use electrode_redis_machine::table::{self, Place};
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit, Words};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::follow;
 
 use super::position::Position;
@@ -92,14 +93,32 @@ impl Batch {
             format!(" of key \"{key}\" in database {}", database.escape_ascii())
         });
         let name = name.escape_ascii().to_string().to_uppercase();
-        Refused(format!("{name}{key}: {error}")).into()
+        let what = format!("{name}{key}");
+        let error = error.to_owned();
+        Refused { what, error }.into()
     }
 }
 
 /// The store has refused a command, or a whole unit.
 #[derive(Debug, thiserror::Error)]
-#[error("the store refused {0}")]
-struct Refused(String);
+#[error("the store refused {what}: {error}")]
+pub(super) struct Refused {
+    what: String,
+    error: String,
+}
+
+impl Refused {
+    pub(super) fn request(error: &str) -> Refused {
+        Refused {
+            what: "a request".to_owned(),
+            error: error.to_owned(),
+        }
+    }
+
+    pub(super) fn kind(&self) -> ErrorKind {
+        ErrorKind::of(&self.error)
+    }
+}
 
 /// The store isn't at the expected position, and has executed nothing.
 #[derive(Debug, thiserror::Error)]
@@ -181,7 +200,7 @@ pub(super) trait Target {
                     anyhow!("{}", error.trim_start_matches("ERR "))
                 }
                 Some((place @ 1.., error)) => batch.refusal(place - 1, error),
-                _ => Refused(format!("a request: {text}")).into(),
+                _ => Refused::request(text).into(),
             }),
             _ => bail!(TOO_OLD),
         }
@@ -216,7 +235,7 @@ mod tests {
         }
         let send = |batch: &Batch, (offset, _)| {
             sent.push((offset, batch.commands.list().len(), batch.database));
-            anyhow::ensure!(sent.len() > 1, Refused("too much".into()));
+            anyhow::ensure!(sent.len() > 1, Refused::request("too much"));
             Ok(())
         };
         batch.send_with(send).unwrap();

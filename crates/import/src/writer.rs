@@ -4,15 +4,16 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use electrode::Client;
 use electrode_replica::saved::now;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Outcome, Unit, Words};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::rdb::{Restore, libraries};
 
 use super::position::Position;
-use super::target::{Batch, Target as _, outcome};
+use super::target::{Batch, Refused, Target as _, outcome};
 
 /// Batches under way at a time. The group may execute only a part of one, and the rest later. So all
 /// commands of a key take the same lane.
@@ -168,10 +169,14 @@ fn send(client: &Client, mode: &Mode, batch: &Batch) -> Result<u64> {
         Mode::OnlyMissing => execute(client, batch, |name, answer| {
             let exists = match (name, answer) {
                 (b"SET", Answer::Null) | (b"RENAMENX", Answer::Integer(0)) => true,
-                (b"RESTORE", Answer::Error(error)) => error.starts_with("BUSYKEY"),
+                (b"RESTORE", Answer::Error(error)) => ErrorKind::of(error) == ErrorKind::Exists,
                 // The key has expired since it was read.
-                (b"RENAMENX", Answer::Error(error)) => return error == "ERR no such key",
-                (b"FUNCTION", Answer::Error(error)) => return error.ends_with("already exists"),
+                (b"RENAMENX", Answer::Error(error)) => {
+                    return ErrorKind::of(error) == ErrorKind::NoSuchKey;
+                }
+                (b"FUNCTION", Answer::Error(error)) => {
+                    return ErrorKind::of(error) == ErrorKind::Exists;
+                }
                 _ => false,
             };
             kept += u64::from(exists);
@@ -202,7 +207,7 @@ fn execute(
                 commands: count @ 1..,
                 answers,
             } => Answers::decode(answers, count),
-            Outcome::Refused(error) => bail!("the group refused a request: {error}"),
+            Outcome::Refused(error) => return Err(Refused::request(error).into()),
             _ => None,
         };
         // Each of these commands answers with one item.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use electrode::Client;
-use electrode_redis_machine::settings::catalog::NOT_OWNER;
 use electrode_store::batch::DATABASES;
 use electrode_store::cluster::{Shard, SlotMap};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::rdb::{Restore, Summary};
 use electrode_store::slot::slot_of;
 
@@ -99,9 +99,8 @@ impl Writers {
             .map(|writer| writer.load(codes))
             .collect();
         results.retain(|result| {
-            !result
-                .as_ref()
-                .is_err_and(|error| error.to_string().contains(NOT_OWNER))
+            let refusal = result.as_ref().err().and_then(|error| error.downcast_ref());
+            refusal.map(super::target::Refused::kind) != Some(ErrorKind::NotOwner)
         });
         ensure!(
             !results.is_empty(),

@@ -19,7 +19,7 @@ use electrode_store::Kv;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Header, Kind, MAX_BYTES, Marks, Outcome, ReadIndex, Results, Unit};
-use electrode_store::slot::{Moved, PAUSED};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::stopwatch::Stopwatch;
 use electrode_store::{follow, level};
 use electrode_vr::Context;
@@ -308,7 +308,11 @@ impl Run {
                     return Err(Needs::Facts);
                 }
                 Some(Stopped(why))
-                    if commands == 0 && (why == PAUSED || Moved::parse(why).is_some()) =>
+                    if commands == 0
+                        && matches!(
+                            ErrorKind::of(why),
+                            ErrorKind::Paused | ErrorKind::Moved(_)
+                        ) =>
                 {
                     results.push(Outcome::Refused(why));
                 }

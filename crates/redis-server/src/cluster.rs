@@ -28,7 +28,7 @@ use electrode_wire::ClientKey;
 pub(crate) use calls::Ticket;
 pub use calls::{Calls, Outgoing, To};
 use catalog::Catalog;
-pub use change::{Change, INCOMPLETE};
+pub use change::Change;
 pub use exchange::Fetched;
 use joining::Joining;
 use mover::Mover;

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod answer;
+pub mod error_kind;
 pub mod kv;
 pub mod level;
 pub mod pipeline;

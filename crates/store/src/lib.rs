@@ -31,7 +31,7 @@ pub mod watch;
 
 pub use data::defrag::Pass as Defragmentation;
 pub use electrode_store_api::{
-    Compare, KvOp, KvResult, KvTxn, TxnResult, answer, kv, level, pipeline, slot,
+    Compare, KvOp, KvResult, KvTxn, TxnResult, answer, error_kind, kv, level, pipeline, slot,
 };
 pub use exec::batch::{Mark, Stage, finds_nothing};
 pub use exec::eviction::Policy;

@@ -6,7 +6,6 @@ use std::fmt;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use electrode_redis_machine::settings::{self, LEAST_MEMORY_MIB};
-use electrode_redis_server::cluster::INCOMPLETE;
 use electrode_replica::query::Answer;
 use electrode_store::cluster::{Shard, Survey};
 use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, footprint_within};
@@ -161,7 +160,7 @@ impl<'a> Memory<'a> {
             return Ok(());
         };
         self.set(limit).or_else(|error| match error.downcast_ref() {
-            Some(Failure::Unconfirmed(why)) if why.starts_with(INCOMPLETE) => Ok(()),
+            Some(Failure::Incomplete(_)) => Ok(()),
             _ => Err(error),
         })
     }

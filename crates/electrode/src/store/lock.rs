@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use electrode_store_api::answer::Answer;
+use electrode_store_api::error_kind::ErrorKind;
 use electrode_store_api::pipeline::{Pipeline, PipelineResult};
 use smol::channel::{Receiver, Sender, bounded};
 use smol::future::FutureExt as _;
@@ -281,7 +282,7 @@ fn may_pass(error: &StoreError) -> bool {
             error,
             RequestError::TooLarge { .. } | RequestError::Forbidden
         ),
-        StoreError::Refused(error) => error == electrode_store_api::slot::PAUSED,
+        StoreError::Refused(error) => ErrorKind::of(error) == ErrorKind::Paused,
         _ => false,
     }
 }

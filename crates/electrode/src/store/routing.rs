@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use electrode_store_api::error_kind::ErrorKind;
 use electrode_store_api::slot::{Moved, PAUSED, SHARDS, SHARDS_REQUEST, refusal_in, slot_of};
 use electrode_store_api::{KvOp, KvResult};
 use smol::Timer;
@@ -230,11 +231,12 @@ impl Store {
             if let Some(cluster) = cluster {
                 cluster.known().replied.insert(shard, Instant::now());
             }
-            let refusal = refusal_in(&result).map(|error| (error, Moved::parse(error)));
-            let waits = match (refusal, cluster) {
-                (Some((PAUSED, _)), _) => true,
-                (Some((_, Some(moved))), None) => return Err(unreachable_owner(moved, LACKS)),
-                (Some((_, Some(moved))), Some(cluster)) => {
+            let waits = match (refusal_in(&result).map(ErrorKind::of), cluster) {
+                (Some(ErrorKind::Paused), _) => true,
+                (Some(ErrorKind::Moved(moved)), None) => {
+                    return Err(unreachable_owner(moved, LACKS));
+                }
+                (Some(ErrorKind::Moved(moved)), Some(cluster)) => {
                     cluster.learn(moved, &owner).await?;
                     std::mem::replace(&mut has_moved, true)
                 }

@@ -20,7 +20,7 @@ pub use actions::{Action, Expected};
 pub use copy::download;
 pub(super) use copy::{TAG, export};
 pub(crate) use gate::{Gate, changes_libraries};
-pub use gate::{NOT_OWNER, Split, guard, receipt};
+pub use gate::{Split, guard, receipt};
 
 use super::request::{State, last_given};
 use super::{SHARDS, USERS_FILE, report, users};

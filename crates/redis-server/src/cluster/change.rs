@@ -3,20 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use electrode_redis_machine::settings::catalog::{NOT_OWNER, Split, Version, guard, receipt};
+use electrode_redis_machine::settings::catalog::{Split, Version, guard, receipt};
 use electrode_redis_machine::settings::shared::admin_ops;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{CommandList, Commands, Outcome, Results, Words};
 use electrode_store::cluster::{Op, Shard};
+use electrode_store::error_kind::{ErrorKind, INCOMPLETE};
 use electrode_vr::Time;
 
 use super::download::error_in;
 use super::exchange::Fetched;
 use super::{Calls, Plan, Ticket, Times, To};
 use crate::request::Call;
-
-/// The start of the error for a change that some shards lack.
-pub const INCOMPLETE: &str = "INCOMPLETE";
 
 /// Fetches a group's report again and again.
 #[derive(Debug, Default)]
@@ -133,7 +131,7 @@ impl Change {
             change.answers.push(answer.to_vec());
             match Split::of(&words, true).map(|_| error_of(answer)) {
                 Some(None) => change.changes.push((position, Call::new(&words))),
-                Some(Some(error)) if error.starts_with(NOT_OWNER) => {
+                Some(Some(error)) if ErrorKind::of(error) == ErrorKind::NotOwner => {
                     refused.push((position, Call::new(&words)))
                 }
                 _ => {}
@@ -272,7 +270,9 @@ impl Change {
             .map(|result| Results::decode(result)?.next())
         {
             Ok(Some(Outcome::Executed { commands, answers })) => (commands, answers),
-            Ok(Some(Outcome::Refused(error))) if error != NOT_OWNER => return self.fail(error),
+            Ok(Some(Outcome::Refused(error))) if ErrorKind::of(error) != ErrorKind::NotOwner => {
+                return self.fail(error);
+            }
             Ok(_) => return Stage::Locating,
             Err(why) => {
                 return self.fail(&format!("UNKNOWN the shard that orders the change: {why}"));

@@ -6,6 +6,7 @@ use electrode_redis_machine::settings::shared::Download;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Outcome, Results};
 use electrode_store::cluster::Shard;
+use electrode_store::error_kind::ErrorKind;
 
 use super::{Ticket, To, Turn};
 
@@ -56,7 +57,7 @@ impl Transfer {
                 self.is_partly_stored = matches!(first, Some(Outcome::Executed { .. }))
                     && error
                         .as_ref()
-                        .is_some_and(|error| !error.starts_with("TRYAGAIN"));
+                        .is_some_and(|error| !ErrorKind::of(error).may_pass());
                 error.map_or(Ok(()), Err)?;
             }
             (Some(result), None) => {

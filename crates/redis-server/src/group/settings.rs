@@ -8,6 +8,7 @@ use electrode_redis_machine::settings::{
 };
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Commands;
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::settings::USERS;
 use electrode_store::{Policy, level};
 use electrode_vr::rules::{Rule, kept};
@@ -15,7 +16,6 @@ use electrode_vr::{Standing, Time, View};
 
 use super::ops::Context;
 use super::{Front, MS};
-use crate::cluster::INCOMPLETE;
 use crate::service::{Service, Settings};
 
 /// The pause before a report is sent again, in nanoseconds.
@@ -163,7 +163,7 @@ impl Own {
                     source_of(&String::from_utf8_lossy(name))
                 ),
                 // The cluster has the change.
-                Answer::Error(error) if error.starts_with(INCOMPLETE) => {
+                Answer::Error(error) if ErrorKind::of(error) == ErrorKind::Incomplete => {
                     tracing::warn!("this replica's flags and files: {error}")
                 }
                 Answer::Error(error)

@@ -6,6 +6,7 @@
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit, Words};
 use electrode_store::cluster::{Cluster, Standing};
+use electrode_store::error_kind::NOT_OWNER;
 use electrode_store::pipeline::{put, take};
 use electrode_store::settings::USERS;
 use electrode_store::{Kv, Stage, level};
@@ -17,9 +18,6 @@ use crate::settings::request::{State, last_given, ok};
 use crate::settings::shared::{Digests, has_known_users};
 use crate::settings::{stamps, users};
 use crate::table;
-
-/// The start of the error of a shard that isn't the owner.
-pub const NOT_OWNER: &str = "NOTOWNER";
 
 /// The end of a receipt.
 const RECEIPT: &str = " of the catalog";
