@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use conflicts::CONFLICT;
+pub use conflicts::{CONFLICT, ProblemKind};
 pub use copy::Copier;
 pub use details::{Amendment, Details, Supplement};
 pub(crate) use gate::{Place, Table};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use electrode_config::Config;
 use electrode_replica::ClusterReport;
 use electrode_replica::query::{self, Answer, Health};
-use electrode_store::cluster::CONFLICT;
+use electrode_store::cluster::ProblemKind;
 use serde_json::{Value, json};
 
 use super::Verdict;
@@ -49,7 +49,7 @@ impl Group {
 /// Whether the groups disagree about the owner of a slot.
 fn has_conflict(groups: &[Group]) -> bool {
     let mut problems = (groups.iter()).filter_map(|it| it.report.as_ref()?.problem.as_ref());
-    problems.any(|it| it.contains(CONFLICT))
+    problems.any(|problem| ProblemKind::of(problem) == ProblemKind::Conflict)
 }
 
 /// The worst state among the cluster's shards. A file with `shard` lines may have groups that it doesn't list.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use electrode_store::cluster::{Amendment, CONFLICT, Cluster, Op, Shard, Standing};
+use electrode_store::cluster::{Amendment, Cluster, Op, ProblemKind, Shard, Standing};
 
 use super::exchange::{Exchange, Fetched};
 use super::{Plan, Ticket, Turn};
@@ -176,13 +176,13 @@ impl Reports {
             .filter(|(_, it)| it.has_failed_for(turn.times.reply(), turn.now));
         let errors = silent.filter_map(|(shard, it)| {
             let why = it.latest.as_ref()?.as_ref().err()?;
-            Some(match why.starts_with(CONFLICT) {
-                true => why.clone(),
-                false => format!("shard {shard}: {why}"),
+            Some(match ProblemKind::of(why) {
+                ProblemKind::Conflict => why.clone(),
+                ProblemKind::Other => format!("shard {shard}: {why}"),
             })
         });
         let ties = self.exchanges.values().filter_map(|it| it.tie.clone());
         (cluster.loss().into_iter().chain(ties).chain(errors))
-            .min_by_key(|it| !it.starts_with(CONFLICT))
+            .min_by_key(|problem| ProblemKind::of(problem))
     }
 }

@@ -16,7 +16,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use electrode_driver::Local;
-use electrode_store::cluster::CONFLICT;
+use electrode_store::cluster::ProblemKind;
 use electrode_vr::Time;
 use rustix::event::epoll::EventFlags;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -129,9 +129,8 @@ impl Server {
         if self.front.service().is_in_cluster {
             let help =
                 "1 at a primary that disagrees with another group about the owner of a slot.";
-            let conflict = self
-                .cluster_problem()
-                .is_some_and(|why| why.contains(CONFLICT));
+            let conflict =
+                self.cluster_problem().map(ProblemKind::of) == Some(ProblemKind::Conflict);
             metrics.push(("cluster_conflict", help, conflict.into()));
         }
         if self.addresses.is_some() {

@@ -7,6 +7,27 @@ use crate::slot::SLOTS;
 /// The start of every text about a conflict.
 pub const CONFLICT: &str = "conflict: ";
 
+/// What a group's problem is about. Problems cross the wire as texts, in replies and status reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProblemKind {
+    /// Groups disagree about the owner of a slot. This is the most urgent kind.
+    Conflict,
+    /// Any other problem.
+    Other,
+}
+
+impl ProblemKind {
+    /// The kind of this problem, whose text may begin with the context of its cause.
+    #[must_use]
+    pub fn of(problem: &str) -> ProblemKind {
+        if problem.contains(CONFLICT) {
+            ProblemKind::Conflict
+        } else {
+            ProblemKind::Other
+        }
+    }
+}
+
 pub(super) fn two_owners(slot: u16, owners: [Shard; 2]) -> String {
     let [one, other] = owners;
     format!(
