@@ -537,9 +537,16 @@ fn is(error: &(dyn std::error::Error + 'static), code: nix::errno::Errno) -> boo
     false
 }
 
+/// Whether the kernel refused for lack of a permission. Only the text shows that: aya's transparent
+/// wrappers hide some error numbers from the chain of sources.
+pub(crate) fn is_forbidden(error: &dyn std::error::Error) -> bool {
+    let text = chain(error);
+    text.contains("Operation not permitted") || text.contains("Permission denied")
+}
+
 pub(crate) fn from_ebpf(error: EbpfError) -> AttachError {
     let text = chain(&error);
-    if text.contains("Operation not permitted") || text.contains("Permission denied") {
+    if is_forbidden(&error) {
         forbidden(text, missing_capabilities())
     } else {
         AttachError::Maps(text)

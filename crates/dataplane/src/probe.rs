@@ -15,7 +15,7 @@ use bpf_asm::insn::Reg;
 use bpf_asm::object::Object;
 use bpf_asm::program::{MapDef, MapType, Program, ProgramKind};
 
-use crate::attach::{chain, with_maps};
+use crate::attach::{chain, is_forbidden, with_maps};
 use crate::memory::Pages;
 use crate::uninterrupted;
 
@@ -340,11 +340,10 @@ fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Resul
 const TCX_NEXT: i32 = -1;
 
 fn from_ebpf(error: &EbpfError) -> Refusal {
-    let text = chain(error);
-    if text.contains("Operation not permitted") || text.contains("Permission denied") {
+    if is_forbidden(error) {
         Refusal::Forbidden
     } else {
-        Refusal::Because(text)
+        Refusal::Because(chain(error))
     }
 }
 

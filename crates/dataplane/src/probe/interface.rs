@@ -11,7 +11,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
 
 use super::{Foreign, PROGRAM, Refusal, load};
-use crate::attach::{AttachError, chain, is_occupied};
+use crate::attach::{AttachError, chain, is_forbidden, is_occupied};
 use crate::neighbours::{interface_index, interface_name};
 use crate::netlink::Netlink;
 use crate::rtnetlink::{LinkEntry, NeighbourEntry};
@@ -173,11 +173,10 @@ pub fn has_xdp_frags() -> bool {
 }
 
 fn refused(error: &ProgramError) -> Attachable {
-    let text = chain(error);
-    if text.contains("Operation not permitted") || text.contains("Permission denied") {
+    if is_forbidden(error) {
         Attachable::Forbidden
     } else {
-        Attachable::No(text)
+        Attachable::No(chain(error))
     }
 }
 
