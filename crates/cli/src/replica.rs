@@ -302,9 +302,9 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         ));
         return ExitCode::FAILURE;
     }
-    let prepared = resp::Front::new(&arguments)
-        .and_then(|front| Checked::new(&arguments).map(|checked| (front, checked)));
-    let (front, checked) = match prepared {
+    let prepared = resp::ServerOptions::new(&arguments)
+        .and_then(|options| Checked::new(&arguments).map(|checked| (options, checked)));
+    let (options, checked) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => {
             words.last(&format!("{error:#}"));
@@ -316,9 +316,9 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
             return ExitCode::from(if may_pass { 1 } else { USAGE });
         }
     };
-    let first = front
+    let first = options
         .as_ref()
-        .map_or(arguments.quota(), |front| front.first);
+        .map_or(arguments.quota(), |options| options.first);
     let store = app::store(first, arguments.other_flags());
     let store = store.spooling(spool::InStateDir(arguments.state_dir()));
     let (own, reloads) = (
@@ -326,11 +326,11 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         Reloads::default(),
     );
     let file = config_path(arguments.config.clone());
-    let start = |front: resp::Front| {
-        let front = front.in_cluster(&arguments, &checked.config, file);
-        front.start(own, store.clone(), reloads.clone())
+    let start = |options: resp::ServerOptions| {
+        let options = options.in_cluster(&arguments, &checked.config, file);
+        options.start(own, store.clone(), reloads.clone())
     };
-    let server = match front.map(start).transpose() {
+    let server = match options.map(start).transpose() {
         Ok(server) => server,
         Err(error) => {
             let flag = match error.downcast_ref::<StartError>() {
@@ -349,7 +349,7 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
             .run(),
         Some(port) => builder(store, arguments, (checked, first), &words)
             .on_reload(on_sighup)
-            .run_with_front(Box::new(port)),
+            .run_with_redis_port(Box::new(port)),
     };
     match ended {
         Ok(()) => {

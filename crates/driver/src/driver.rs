@@ -11,10 +11,10 @@ mod answers;
 mod copies;
 mod delegation;
 mod effects;
-mod front;
 mod gate;
 mod health;
 mod intake;
+mod local_client;
 mod model;
 mod rest;
 #[cfg(test)]
@@ -32,9 +32,9 @@ use electrode_vr::{
 use crate::{Door, Happened, Received, System};
 
 pub use answers::Taken;
-pub use front::{Front, Local};
 pub use gate::{Gate, HELD, HELD_BYTES, HELD_FOR};
 pub use health::Health;
+pub use local_client::{Interest, Local, LocalClient};
 pub use rest::Rest;
 
 /// Nanoseconds in a millisecond.
@@ -170,7 +170,7 @@ pub struct Driver<'m> {
     /// Whether the answers of a backup's kernel arrive.
     answers: answers::Answers,
     delegation: delegation::Delegating,
-    front: front::Exchange,
+    local: local_client::Exchange,
     counts: Counts,
 }
 
@@ -220,7 +220,7 @@ impl<'m> Driver<'m> {
             _ => Replica::new(config, start, machine, now, entropy),
         };
         let mut driver = Driver {
-            front: front::Exchange::after(core.has_state()),
+            local: local_client::Exchange::after(core.has_state()),
             core,
             door,
             busy_poll,
@@ -327,7 +327,7 @@ impl<'m> Driver<'m> {
         self.executing_turns = if is_behind { turns } else { 0 };
     }
 
-    /// A turn without messages and timers. The front serves its clients between two of them.
+    /// A turn without messages and timers. The local client serves its clients between two of them.
     fn execute_backlog<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         let before = self.core.commit();
         self.now = system.now();
@@ -344,7 +344,7 @@ impl<'m> Driver<'m> {
         Ok(())
     }
 
-    /// Whether a thread that has woken only for its front's sockets may serve those without a turn.
+    /// Whether a thread that has woken only for its local client's sockets may serve those without a turn.
     #[must_use]
     pub fn may_skip_turn(&self, now: Time) -> bool {
         let is_recent = now < self.now.plus(SKIPPED);

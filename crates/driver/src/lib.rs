@@ -36,8 +36,8 @@ mod system;
 
 pub use door::{Door, Encryption, NOWHERE, Received, Secret};
 pub use driver::{
-    Armed, BATCH, Counts, DISK_HANGS, DISK_RESEND, Driver, Front, Gate, HELD, HELD_BYTES, HELD_FOR,
-    Health, Local, Ready, Rest, Setup, Taken,
+    Armed, BATCH, Counts, DISK_HANGS, DISK_RESEND, Driver, Gate, HELD, HELD_BYTES, HELD_FOR,
+    Health, Interest, Local, LocalClient, Ready, Rest, Setup, Taken,
 };
 pub use stopped::Stopped;
 pub use system::{

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::{
-    Accelerate, Front, Hook, Log, OnRole, Options, Process, Reload, Requests, type_name,
+    Accelerate, Hook, Log, OnRole, Options, Process, RedisPort, Reload, Requests, type_name,
 };
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
@@ -321,11 +321,11 @@ impl<S: StateMachine> Builder<S> {
 
     /// As [`Builder::run`], with the command's Redis port in the event loop.
     #[doc(hidden)]
-    pub fn run_with_front(self, front: Box<dyn Front>) -> Result<(), RunError> {
+    pub fn run_with_redis_port(self, port: Box<dyn RedisPort>) -> Result<(), RunError> {
         let (mut options, machine) = self.options()?;
         options.may_lease = true;
         let process = Process::new(options, machine);
-        let ended = process.and_then(|process| process.with_front(front)?.run());
+        let ended = process.and_then(|process| process.with_redis_port(port)?.run());
         Ok(ended.map_err(|error| ReplicaError::explained(error, false))?)
     }
 

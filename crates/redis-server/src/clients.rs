@@ -1,4 +1,4 @@
-//! A connection as the rest of the front sees it: its description, and its mail.
+//! A connection as the rest of the server sees it: its description, and its mail.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -85,7 +85,7 @@ pub(crate) struct Details {
     pub(crate) is_read_only: bool,
 }
 
-/// What another connection, or the front, wants of a connection. Later ones take precedence.
+/// What another connection, or the server, wants of a connection. Later ones take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Order {
     /// Try the blocking command again.

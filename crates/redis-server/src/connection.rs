@@ -684,7 +684,7 @@ impl Connection {
         let hub = &mut service.hub;
         hub.clients.remove(self.client.id);
         if hub.pending.remove(&self.client.id).is_some() {
-            // The other fronts may count a subscription that never began.
+            // The other servers may count a subscription that never began.
             hub.announce_all();
         }
     }

@@ -5,13 +5,13 @@
 //! budget, and makes ops of their requests. A request that finds nothing under way is sent at once.
 //! Otherwise requests gather and share an op, so many connections cost the group little more than one.
 
-/// The [`ops::Context`] of a front. It is a macro, so that a part of the front can be borrowed beside it.
+/// The [`ops::Context`] of a server. It is a macro, so that a part of the server can be borrowed beside it.
 macro_rules! context {
-    ($front:ident) => {
+    ($server:ident) => {
         $crate::group::ops::Context {
-            service: &mut $front.service,
-            ops: &mut $front.ops,
-            standing: $front.standing,
+            service: &mut $server.service,
+            ops: &mut $server.ops,
+            standing: $server.standing,
         }
     };
 }
@@ -46,7 +46,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 
-use electrode_driver::Local;
+use electrode_driver::{Interest, Local};
+use electrode_store::cluster::ProblemKind;
 use electrode_store::level;
 use electrode_store::watch::Event;
 use electrode_vr::{ReplicaId, SplitMix64, Time, View};
@@ -54,7 +55,7 @@ use electrode_vr::{ReplicaId, SplitMix64, Time, View};
 use crate::by_id::ById;
 use crate::cluster::{Groups, Times};
 use crate::connection::Step;
-use crate::service::{Service, Settings};
+use crate::service::{Metric, Service, Settings};
 use chains::Chains;
 use crowd::Crowd;
 use disks::DiskReports;
@@ -177,9 +178,9 @@ pub enum Readiness {
     },
 }
 
-/// The Redis port of a replica.
+/// The Redis server of a replica.
 #[derive(Debug)]
-pub struct Front {
+pub struct RedisServer {
     service: Service,
     slots: ById<Box<Slot>>,
     /// The connections that have something to do.
@@ -237,13 +238,13 @@ impl Standing {
     }
 }
 
-impl Front {
-    /// A front for the replica of this machine. `entropy` must be random and secret.
+impl RedisServer {
+    /// A server for the replica of this machine. `entropy` must be random and secret.
     #[must_use]
-    pub fn new(settings: Settings, machine: Machine, entropy: [u64; 3]) -> Front {
-        // Seeds and the front's name are in the log, so the session's token has a source of its own.
+    pub fn new(settings: Settings, machine: Machine, entropy: [u64; 3]) -> RedisServer {
+        // Seeds and the server's name are in the log, so the session's token has a source of its own.
         let mut random = SplitMix64(entropy[0]);
-        let mut front = Front {
+        let mut server = RedisServer {
             own: Own::new(&settings),
             freshness: Freshness::default(),
             presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
@@ -273,17 +274,17 @@ impl Front {
             evictor: None,
             buffer: vec![0; READ_BYTES],
         };
-        front.follow_policy();
-        front.serve_scripts();
-        front
+        server.follow_policy();
+        server.serve_scripts();
+        server
     }
 
     pub(crate) fn serve_scripts(&self) {
         self.service.serve_scripts();
     }
 
-    /// As [`electrode_driver::Front::poll`].
-    pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+    /// As [`electrode_driver::LocalClient::poll`].
+    pub fn poll(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) -> Interest {
         self.serve_scripts();
         self.service.machine.time_slice().renew();
         if self.is_idle
@@ -292,7 +293,8 @@ impl Front {
             && self.standing.view == replica.view
             && self.standing.leads == replica.leads
         {
-            return replica.replies.clear();
+            replica.replies.clear();
+            return Interest::default();
         }
         let start = (replica.clock)();
         self.service.now = start;
@@ -327,6 +329,10 @@ impl Front {
             wanted.messages |= self.sharding.relays();
             self.service.machine.store_mut().want(wanted);
         }
+        Interest {
+            follows_log: self.follows_log(),
+            awaits_backups: !self.waits.is_empty(),
+        }
     }
 
     /// A socket is readable, so the next poll has to look at it.
@@ -334,7 +340,7 @@ impl Front {
         self.is_idle = false;
     }
 
-    /// As [`electrode_driver::Front::deadline`].
+    /// As [`electrode_driver::LocalClient::deadline`].
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         if self.service.machine.time_slice().has_yielded() {
@@ -400,16 +406,29 @@ impl Front {
         Time::earliest(&deadlines)
     }
 
-    /// As [`electrode_driver::Front::follows_log`].
+    /// The metrics of the store and the port: a name after `electrode_`, its help, and its value.
     #[must_use]
-    pub fn follows_log(&self) -> bool {
+    pub fn metrics(&self) -> Vec<Metric> {
+        let mut metrics = self.service.metrics();
+        if self.service.is_in_cluster {
+            let help =
+                "1 at a primary that disagrees with another group about the owner of a slot.";
+            let conflict =
+                self.cluster_problem().map(ProblemKind::of) == Some(ProblemKind::Conflict);
+            metrics.push(("cluster_conflict", help, conflict.into()));
+        }
+        metrics
+    }
+
+    /// As [`Interest::follows_log`].
+    fn follows_log(&self) -> bool {
         if self.is_idle {
             return false;
         }
         self.reads.wait_for_state()
             || !self.leased.is_empty()
             || self.freshness.waits_for_state()
-            // A front that writes has to see when eviction is behind.
+            // A server that writes has to see when eviction is behind.
             || (self.evictor.is_some() && !(self.ops.flights.is_empty() && self.held.is_empty()))
             || self.service.hub.has_local_interest()
             || self
@@ -423,6 +442,7 @@ impl Front {
         self.reads.has_jobs()
     }
 
+    #[cfg(test)]
     pub(crate) fn service(&self) -> &Service {
         &self.service
     }

@@ -1,16 +1,16 @@
 //! Redis's protocol in a replica: existing programs speak to it by their client libraries.
 //!
 //! Everything runs on the replica's thread, between the driver's turns
-//! (docs/internals/redis-port.md). Only [`Server`] does I/O, so the simulator runs all the rest.
+//! (docs/internals/redis-port.md). Only [`net`] does I/O, so the simulator runs all the rest.
 //!
 //! | what | where |
 //! | --- | --- |
 //! | RESP2 and RESP3 | [`protocol`] |
 //! | one client: its user, its transaction, its own commands | `connection` |
-//! | all clients: batches, read indexes, the session with the primary | `group`, with [`Front`] |
+//! | all clients: batches, read indexes, the session with the primary | `group`, with [`RedisServer`] |
 //! | subscribers, blocked clients and cached keys, here and at other replicas | `pubsub` |
 //! | the primary's work in a cluster: joining, reports, moves | [`cluster`] |
-//! | sockets and TLS | [`net`], with [`Server`] |
+//! | sockets and TLS | [`net`] |
 
 #![forbid(unsafe_code)]
 
@@ -30,6 +30,6 @@ mod service;
 mod tests;
 
 pub use electrode_redis_machine::{Machine, REDIS_VERSION, Workers};
-pub use group::{Front, Readiness, Transport};
-pub use net::server::{Addresses, Server, StartError, resident_bytes};
+pub use group::{Readiness, RedisServer, Transport};
+pub use net::linux::{Addresses, StartError, resident_bytes};
 pub use service::{Files, Settings};

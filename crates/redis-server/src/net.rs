@@ -2,7 +2,7 @@
 
 #[cfg(feature = "tls")]
 mod certificate;
+pub mod linux;
 pub mod memory;
-pub(crate) mod server;
 #[cfg_attr(not(feature = "tls"), path = "net/no_tls.rs")]
 pub mod tls;

@@ -1,6 +1,6 @@
 //! Clients that wait for something to happen: subscribers, blocked clients, and those that cache keys.
 //!
-//! Each replica tells its own clients what its store executes, in the log's order. Fronts also send
+//! Each replica tells its own clients what its store executes, in the log's order. Servers also send
 //! notices through the log, so that each knows the others' clients. That knowledge gives counts and
 //! an order of waiting. It is no part of the state, and no write depends on it.
 
@@ -60,8 +60,8 @@ pub(crate) struct Hub {
 }
 
 impl Hub {
-    /// `front` is a random number that names this front until its process ends.
-    pub(crate) fn new(front: u64, master_name: &str, clients: Clients) -> Hub {
+    /// `server` is a random number that names this server until its process ends.
+    pub(crate) fn new(server: u64, master_name: &str, clients: Clients) -> Hub {
         Hub {
             clients,
             channels: Channels::default(),
@@ -69,7 +69,7 @@ impl Hub {
             has_lost_peer: false,
             waiters: Waiters::default(),
             tracking: Tracking::default(),
-            peers: Peers::new(front),
+            peers: Peers::new(server),
             listing: listing::Listing::default(),
             departed: departed::Departed::default(),
             pending: BTreeMap::new(),
@@ -139,7 +139,7 @@ impl Hub {
                 return self.on_notice(Notice::decode(&bytes)?, is_empty, now);
             }
             Event::Read { notice, keys } => {
-                let own = Notice::decode(&notice).filter(|it| it.front == self.peers.own)?;
+                let own = Notice::decode(&notice).filter(|it| it.server == self.peers.own)?;
                 if let [Item::Track { client }] = own.items[..] {
                     (keys.iter())
                         .for_each(|key| self.tracking.track(client, key, &mut self.clients));
@@ -190,10 +190,10 @@ impl Hub {
     }
 
     fn on_notice(&mut self, notice: Notice, is_empty: bool, now: Time) -> Option<(u64, u64)> {
-        let front = notice.front;
-        let is_own = front == self.peers.own;
+        let server = notice.server;
+        let is_own = server == self.peers.own;
         if !is_own && let Some(earlier) = self.peers.heard(&notice, now) {
-            self.forget_front(earlier);
+            self.forget_server(earlier);
         }
         let mut barrier = None;
         for item in notice.items {
@@ -206,10 +206,10 @@ impl Hub {
                     needs,
                 } if is_empty => {
                     self.waiters
-                        .add(Who { front, client }, is_own, (db, keys, needs));
+                        .add(Who { server, client }, is_own, (db, keys, needs));
                 }
                 Item::Take { client, .. } | Item::Cancel { client } => {
-                    self.waiters.remove(Who { front, client });
+                    self.waiters.remove(Who { server, client });
                     // A cancellation that was sent again may follow the client's next command.
                     if is_own
                         && is_cancellation
@@ -222,15 +222,16 @@ impl Hub {
                 Item::Miss { db, key } => self.notify(db, KEY_MISS, &key),
                 _ if is_own => {}
                 Item::Listen { client, kind, name } => {
-                    self.channels.add_remote(kind, &name, Who { front, client });
+                    self.channels
+                        .add_remote(kind, &name, Who { server, client });
                 }
                 Item::Leave { client, kind, name } => {
                     self.channels
-                        .remove_remote(kind, &name, Who { front, client });
+                        .remove_remote(kind, &name, Who { server, client });
                 }
-                Item::Complete => self.channels.forget_front(front),
-                Item::ListBegins => self.channels.remote.begin_list(front),
-                Item::ListEnds => self.channels.remote.end_list(front),
+                Item::Complete => self.channels.forget_server(server),
+                Item::ListBegins => self.channels.remote.begin_list(server),
+                Item::ListEnds => self.channels.remote.end_list(server),
                 Item::Hello => self.announce_all(),
                 Item::Barrier { .. } | Item::Track { .. } | Item::Alive => {}
             }
@@ -238,9 +239,9 @@ impl Hub {
         barrier
     }
 
-    fn forget_front(&mut self, front: u64) {
-        self.channels.forget_front(front);
-        self.waiters.forget_front(front);
+    fn forget_server(&mut self, server: u64) {
+        self.channels.forget_server(server);
+        self.waiters.forget_server(server);
     }
 
     /// The replica has skipped a part of the log.
@@ -253,20 +254,20 @@ impl Hub {
             }
         }
         self.tracking.invalidate_all(&mut self.clients);
-        for front in self.peers.forget_all() {
-            self.forget_front(front);
+        for server in self.peers.forget_all() {
+            self.forget_server(server);
         }
         self.waiters.retry_all(&mut self.clients);
     }
 
-    /// Wakes the blocked clients whose turn it is, and keeps the fronts' knowledge fresh.
+    /// Wakes the blocked clients whose turn it is, and keeps the servers' knowledge fresh.
     pub(crate) fn settle(&mut self, store: &Kv, now: Time) {
         self.waiters.wake(store, &mut self.clients, now);
         self.channels.sweep();
         self.forget_departed();
-        for front in self.peers.tick(now, self.channels.has_local()) {
-            self.has_lost_peer |= self.channels.remote.has_server(front);
-            self.channels.forget_front(front);
+        for server in self.peers.tick(now, self.channels.has_local()) {
+            self.has_lost_peer |= self.channels.remote.has_server(server);
+            self.channels.forget_server(server);
         }
     }
 

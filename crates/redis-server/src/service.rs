@@ -64,12 +64,12 @@ pub trait Files: std::fmt::Debug {
     fn settle(&self, given: &Given);
 }
 
-/// The settings of the front.
+/// The settings of the server.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The users of this replica's file. They apply until the group's state has users.
     pub users: Users,
-    /// Whether there is a port for clients. Without one the front only reports flags, and evicts.
+    /// Whether there is a port for clients. Without one the server only reports flags, and evicts.
     pub has_port: bool,
     /// The values of the flags, and the digest of the users file if there is one.
     pub given: Given,
@@ -150,7 +150,7 @@ pub(crate) struct Service {
     pub(crate) plan: Option<Plan>,
     /// Whether that or the state has one.
     pub(crate) is_in_cluster: bool,
-    /// The users that ACL LOAD has just read, for the front to take.
+    /// The users that ACL LOAD has just read, for the server to take.
     pub(crate) loaded: Option<Users>,
     /// The group's feature level, if this replica is normal.
     pub(crate) level: Option<u32>,

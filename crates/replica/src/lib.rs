@@ -14,7 +14,6 @@ mod clock;
 mod commit_times;
 mod error;
 mod fast_path;
-mod front;
 pub mod inspect;
 mod interface;
 mod journal;
@@ -27,6 +26,7 @@ mod own_address;
 mod panics;
 mod process;
 mod reactor;
+mod redis_port;
 mod role;
 pub mod saved;
 mod socket;
@@ -35,20 +35,20 @@ mod stop;
 mod supervisor;
 
 pub use electrode_dataplane::{Programs, Requests};
-pub use electrode_driver::{Front as PolledFront, Local, Stopped};
+pub use electrode_driver::{Interest, Local, LocalClient, Stopped};
 pub use electrode_status::metrics::{Metric, available_memory};
 pub use electrode_status::{
     Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
     StatusReport, UsageReport, query,
 };
 pub use error::RunError;
-pub use front::{EventFlags, Front};
 pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
 pub use options::{Accelerate, AccelerateError, Hook, Options, Reload};
 pub use own_address::choose_address;
 pub use process::{OPEN_PORT, Process, type_name};
+pub use redis_port::{EventFlags, RedisPort};
 pub use role::{OnRole, Role, RoleChange};
 pub use state::StateError;
 pub use stop::Stop;

@@ -60,10 +60,10 @@ pub(crate) struct Linux {
     pub(crate) log: Option<Log>,
     pub(crate) entropy: Entropy,
     pub(crate) refusals: Refusals,
-    /// Whether the front has users, while this replica's own port is open to anyone.
+    /// Whether the Redis server has users, while this replica's own port is open to anyone.
     pub(crate) bypasses_users: bool,
     pub(crate) is_stopping: bool,
-    /// The front's cluster.
+    /// The Redis server's cluster.
     pub(crate) cluster: Option<crate::ClusterReport>,
     pub(crate) usage: electrode_status::usage::Meter,
     /// Status requests answered in the second that began at `.0`.

@@ -42,13 +42,13 @@ use crate::clock::{self, Entropy};
 use crate::commit_times::CommitTimes;
 use crate::error::RunError;
 use crate::fast_path::FastPath;
-use crate::front::Front;
 use crate::journal;
 use crate::key_files;
 use crate::linux::{Linux, Outgoing, Streaming};
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
 use crate::reactor::{CLIENT, Reactor, Ready, Source};
+use crate::redis_port::RedisPort;
 use crate::role::RoleWatch;
 use crate::saved;
 use crate::socket::Socket;
@@ -96,7 +96,7 @@ pub struct Process<'m> {
     /// The error with which a removed replica ends, once its Redis port is drained.
     removal: Option<RunError>,
     stop: Option<Stop>,
-    front: Option<Box<dyn Front + 'm>>,
+    port: Option<Box<dyn RedisPort + 'm>>,
 }
 
 impl<'m> Process<'m> {
@@ -284,21 +284,21 @@ impl<'m> Process<'m> {
             leased_until: Time(0),
             removal: None,
             stop: options.stop,
-            front: None,
+            port: None,
         })
     }
 
-    /// Serves this front after each turn of the protocol.
+    /// Serves this Redis port after each turn of the protocol.
     ///
     /// # Errors
     /// Its descriptor can't be watched.
-    pub fn with_front(mut self, mut front: Box<dyn Front + 'm>) -> Result<Self, RunError> {
+    pub fn with_redis_port(mut self, mut port: Box<dyn RedisPort + 'm>) -> Result<Self, RunError> {
         let shared = self.reactor.share();
         let shared = shared.map_err(RunError::system("duplicating an epoll"))?;
-        front.share_epoll(shared, CLIENT);
-        let watched = self.reactor.watch(&[(front.as_fd(), Source::Front)]);
+        port.share_epoll(shared, CLIENT);
+        let watched = self.reactor.watch(&[(port.as_fd(), Source::RedisPort)]);
         watched.map_err(RunError::system("adding to an epoll"))?;
-        self.front = Some(front);
+        self.port = Some(port);
         Ok(self)
     }
 
@@ -375,7 +375,7 @@ impl<'m> Process<'m> {
     /// # Errors
     /// As [`Process::run`]. A replica that was removed always gets that error.
     fn drain(&mut self) -> Result<(), RunError> {
-        while self.front.as_mut().is_some_and(|front| !front.drain()) {
+        while self.port.as_mut().is_some_and(|port| !port.drain()) {
             let ready = self.sleep()?;
             if ready.has(Source::Stop) || ready.has(Source::Signal) && self.told_by_signal()? {
                 break;
@@ -516,7 +516,7 @@ impl<'m> Process<'m> {
                     self.linux.streaming.streams.deadline(),
                     leaving,
                     self.coming.deadline(),
-                    self.front.as_ref().and_then(|front| front.deadline()),
+                    self.port.as_ref().and_then(|port| port.deadline()),
                 ];
                 Time::earliest(&deadlines).map(|first| first.0.saturating_sub(now.0))
             }
@@ -574,14 +574,14 @@ impl<'m> Process<'m> {
             let turned = self.driver.turn(&mut self.linux, for_driver);
             turned.or_else(|error| self.defer_removal(error))?;
         }
-        if let Some(front) = &mut self.front {
-            if ready.has(Source::Front) {
-                front.on_readable();
+        if let Some(port) = &mut self.port {
+            if ready.has(Source::RedisPort) {
+                port.on_readable();
             }
             for (id, flags) in self.reactor.take_clients() {
-                front.on_client(id, flags);
+                port.on_client(id, flags);
             }
-            let served = self.driver.serve(&mut self.linux, &mut **front);
+            let served = self.driver.serve(&mut self.linux, &mut **port);
             served.or_else(|error| self.defer_removal(error))?;
         }
         let core = self.driver.core();
@@ -599,7 +599,7 @@ impl<'m> Process<'m> {
             self.background.poll();
             // A task that gets its answer may ask again, or another one for the first time.
             while let Ok(ask) = self.questions.try_recv() {
-                let more = self.front.iter().flat_map(|front| front.metrics());
+                let more = self.port.iter().flat_map(|port| port.metrics());
                 // The connection may be gone already.
                 let _ = ask.try_send((self.linux.report(&self.driver), more.collect()));
                 self.background.poll();
@@ -628,9 +628,9 @@ impl<'m> Process<'m> {
         }
         self.look_at_addresses(now);
         self.look_at_access();
-        (self.front.iter_mut()).for_each(|it| it.report_cluster(&mut self.linux.cluster));
+        (self.port.iter_mut()).for_each(|it| it.report_cluster(&mut self.linux.cluster));
         if self.linux.usage.is_due(now) {
-            let metrics = self.front.as_ref().map(|front| front.metrics());
+            let metrics = self.port.as_ref().map(|port| port.metrics());
             let (usage, core) = (&mut self.linux.usage, self.driver.core());
             usage.measure(now, &metrics.unwrap_or_default());
             usage.follow_archive(now, core.commit(), core.archived_to());

@@ -12,7 +12,7 @@ use rustix::time::Timespec;
 use crate::calls::counted;
 use crate::clock::MS;
 
-/// The front's connections have their numbers plus this.
+/// The Redis port's connections have their numbers plus this.
 pub(crate) const CLIENT: u64 = 1 << 63;
 
 /// Most events that are taken at a time.
@@ -44,11 +44,11 @@ pub(crate) enum Source {
     Promise = 128,
     /// The fast path is attached, or has failed to load.
     Loaded = 256,
-    /// The front's own epoll.
-    Front = 512,
+    /// The Redis port's own epoll.
+    RedisPort = 512,
     /// The streams between replicas.
     Streams = 1024,
-    /// The front's connections. They are edge-triggered.
+    /// The Redis port's connections. They are edge-triggered.
     Clients = 2048,
 }
 
@@ -92,7 +92,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// Another descriptor of the epoll, for the front's connections.
+    /// Another descriptor of the epoll, for the Redis port's connections.
     pub(crate) fn share(&self) -> io::Result<OwnedFd> {
         self.epoll.try_clone()
     }

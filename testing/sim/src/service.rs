@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use electrode_driver::Front;
+use electrode_driver::LocalClient;
 use electrode_store::Kv;
 use electrode_vr::CoreMachine;
 
@@ -50,7 +50,7 @@ pub trait Service: Debug {
 }
 
 /// The front of one process. It ends with the process.
-pub trait Port: Front {
+pub trait Port: LocalClient {
     /// Whether a client or a datagram waits for it.
     fn is_ready(&self) -> bool;
     /// A datagram arrives.

@@ -1,8 +1,9 @@
 //! `--resp`: Redis's protocol in the replica's event loop.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,10 +13,14 @@ use electrode::{Config, without_signals};
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::catalog::Head;
 use electrode_redis_machine::settings::{self, Given, SETTINGS, SHARDS, USERS_FILE};
+use electrode_redis_machine::time_slice::TimeSlice;
+use electrode_redis_server::net::linux::{Defragmenter, Sockets};
 use electrode_redis_server::net::tls::Tls;
-use electrode_redis_server::{Addresses, Files, Machine, Server, Settings};
+use electrode_redis_server::{Addresses, Files, Machine, RedisServer, Settings};
 use electrode_replica::key_files::read_client_keys;
-use electrode_replica::{ClusterReport, Local, Metric, PolledFront};
+use electrode_replica::{
+    ClusterReport, EventFlags, Interest, Local, LocalClient, Metric, RedisPort,
+};
 use electrode_store::cluster::Shard;
 use electrode_vr::Time;
 use rustix::time::{ClockId, clock_gettime};
@@ -30,9 +35,9 @@ use super::{sentinel, shards};
 use crate::cluster::shard_count;
 use crate::users::{read_users, read_users_again};
 
-/// The store's front as the command line describes it. Without `--resp` it has no port, and only reports
+/// The Redis server as the command line describes it. Without `--resp` it has no port, and only reports
 /// the flags and evicts.
-pub(super) struct Front {
+pub(super) struct ServerOptions {
     addresses: Option<Addresses>,
     users_file: Option<PathBuf>,
     tls: Option<Tls>,
@@ -71,7 +76,7 @@ impl Files for OwnFiles {
     }
 }
 
-/// A backup's front is a client of the primary like others: it needs a key that may do everything.
+/// A backup's Redis server is a client of the primary like others: it needs a key that may do everything.
 fn check_key(arguments: &Replica) -> anyhow::Result<()> {
     let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
     let file = client_keys(arguments.client_keys.clone(), credentials.as_deref());
@@ -106,9 +111,9 @@ fn tls(arguments: &Replica) -> anyhow::Result<Option<Tls>> {
     Ok(Some(tls.context("the certificate for --resp")?))
 }
 
-impl Front {
+impl ServerOptions {
     /// `None` if the replica doesn't run the store.
-    pub(super) fn new(arguments: &Replica) -> anyhow::Result<Option<Front>> {
+    pub(super) fn new(arguments: &Replica) -> anyhow::Result<Option<ServerOptions>> {
         for (option, given) in [
             ("--resp-users", arguments.resp_users.is_some()),
             ("--resp-master-name", arguments.resp_master_name.is_some()),
@@ -144,7 +149,7 @@ impl Front {
             sentinel_users: sentinel::users(arguments)?,
             ..defaults
         };
-        let mut front = Front {
+        let mut options = ServerOptions {
             addresses,
             users_file: None,
             tls: None,
@@ -154,18 +159,20 @@ impl Front {
             most_shards: None,
             needs: None,
         };
-        if front.addresses.is_some() {
-            front.users_file = (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
-            if let Some(file) = &front.users_file {
-                let last = (front.settings.settled.as_ref()).and_then(|last| last.get(USERS_FILE));
+        if options.addresses.is_some() {
+            options.users_file =
+                (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
+            if let Some(file) = &options.users_file {
+                let last =
+                    (options.settings.settled.as_ref()).and_then(|last| last.get(USERS_FILE));
                 let users = read_users_again(file, last.map(String::as_str))?;
-                (front.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
-                front.settings.users = users;
+                (options.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
+                options.settings.users = users;
             }
             check_key(arguments)?;
-            front.tls = tls(arguments)?;
+            options.tls = tls(arguments)?;
         }
-        Ok(Some(front))
+        Ok(Some(options))
     }
 
     /// The same for a group of this cluster, if the configuration file has one. Its clients need the roles.
@@ -174,7 +181,7 @@ impl Front {
         arguments: &Replica,
         config: &Config,
         file: PathBuf,
-    ) -> Front {
+    ) -> ServerOptions {
         let cluster = config.cluster.as_ref();
         self.most_shards = shards::most(arguments, config);
         let counts = shard_count(config).zip(self.most_shards);
@@ -220,9 +227,9 @@ impl Front {
             Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
         });
         machine.set_resident(electrode_redis_server::resident_bytes);
+        machine.time_slice().set_clock(TimeSlice::real_time);
         let encrypted = self.tls.is_some();
         let reported = Reported {
-            machine: machine.clone(),
             configured: (self.settings.cluster.as_ref()).map(|it| (it.name.clone(), it.shard)),
             listed: (self.settings.cluster.iter())
                 .flat_map(|it| it.others.keys().copied())
@@ -231,25 +238,44 @@ impl Front {
             resources: (self.needs.map(|needs| needs.watch(replica))).transpose()?,
             version: None,
         };
-        let server = without_signals(|| {
-            Server::start(self.addresses, replica, self.settings, self.tls, machine)
+        let sockets = without_signals(|| {
+            Sockets::listen(
+                self.addresses.as_mut(),
+                replica,
+                &mut self.settings,
+                self.tls,
+            )
         })??;
-        if let Some(addresses) = server.addresses() {
+        if let Some(addresses) = self.addresses {
             tracing::info!(encrypted, "serving Redis clients at {}", addresses.data);
             if let Some(address) = addresses.sentinel {
                 tracing::info!(encrypted, "serving Sentinel clients at {address}");
             }
         }
-        Ok(Port(server, reloads, reported))
+        let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
+        Ok(Port {
+            server: RedisServer::new(self.settings, machine.clone(), entropy),
+            sockets,
+            machine,
+            defragmenter: Defragmenter::default(),
+            reloads,
+            reported,
+        })
     }
 }
 
-/// The server as the replica's event loop takes it.
-pub(super) struct Port(Server, Reloads, Reported);
+/// The Redis server with what the process gives it: sockets, reloads, and the upkeep of its memory.
+pub(super) struct Port {
+    server: RedisServer,
+    sockets: Sockets,
+    machine: Machine,
+    defragmenter: Defragmenter,
+    reloads: Reloads,
+    reported: Reported,
+}
 
 /// What the report of the cluster is made from.
 struct Reported {
-    machine: Machine,
     /// The name and the number in the configuration, until the state has some.
     configured: Option<(String, Shard)>,
     /// The other shards in it.
@@ -262,71 +288,69 @@ struct Reported {
 
 impl AsFd for Port {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.sockets.as_fd()
     }
 }
 
-impl PolledFront for Port {
-    fn poll(&mut self, replica: Local<'_>) {
-        if self.1.take() {
-            self.0.reload();
+impl LocalClient for Port {
+    fn poll(&mut self, mut replica: Local<'_>) -> Interest {
+        if self.reloads.take() {
+            self.server.reload();
         }
         #[cfg(feature = "mimalloc")]
         super::allocator::release_pages(replica.clock);
-        self.0.poll(replica);
+        let interest = self.server.poll(&mut replica, &mut self.sockets);
+        self.defragmenter.poll(&self.machine, replica.clock);
+        interest
     }
 
     fn deadline(&self) -> Option<Time> {
         Time::earliest(&[
-            self.1.is_due().then_some(Time(0)),
-            self.0.deadline(),
+            self.reloads.is_due().then_some(Time(0)),
+            self.server.deadline(),
+            self.defragmenter.deadline(),
             #[cfg(feature = "mimalloc")]
             super::allocator::deadline(),
         ])
     }
-
-    fn follows_log(&self) -> bool {
-        self.0.follows_log()
-    }
-
-    fn awaits_backups(&self) -> bool {
-        self.0.awaits_backups()
-    }
 }
 
-impl electrode_replica::Front for Port {
+impl RedisPort for Port {
     fn on_readable(&mut self) {
-        self.0.on_readable();
+        self.sockets.wait();
+        self.server.on_readable();
     }
 
-    fn share_epoll(&mut self, epoll: std::os::fd::OwnedFd, base: u64) {
-        self.0.share_epoll(epoll, base);
+    fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
+        self.sockets.share_epoll(epoll, base);
     }
 
-    fn on_client(&mut self, id: u64, flags: electrode_replica::EventFlags) {
-        self.0.on_client(id, flags);
+    fn on_client(&mut self, id: u64, flags: EventFlags) {
+        self.sockets.on_changed(id, flags);
     }
 
     fn drain(&mut self) -> bool {
-        self.0.drain()
+        self.server.drain(&mut self.sockets)
     }
 
     fn has_users(&self) -> bool {
-        self.0.has_users()
+        self.server.has_users()
     }
 
     fn report_cluster(&mut self, report: &mut Option<ClusterReport>) {
         let Reported {
-            machine,
             configured,
             listed,
             most_shards,
             resources,
             version,
-        } = &mut self.2;
+        } = &mut self.reported;
         let (store, notes) = (
-            machine.store(),
-            [self.0.cluster_problem(), self.0.cluster_difference()],
+            self.machine.store(),
+            [
+                self.server.cluster_problem(),
+                self.server.cluster_difference(),
+            ],
         );
         if version.replace((store.cluster_version(), store.settings_version())) != *version
             || report
@@ -341,7 +365,7 @@ impl electrode_replica::Front for Port {
             }
         }
         if let Some(report) = report {
-            (report.shard_count, report.most_shards) = (self.0.shard_count(), *most_shards);
+            (report.shard_count, report.most_shards) = (self.server.shard_count(), *most_shards);
             if let Some(resources) = resources {
                 resources.report(report);
             }
@@ -349,6 +373,8 @@ impl electrode_replica::Front for Port {
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        self.0.metrics()
+        let mut metrics = self.server.metrics();
+        metrics.extend(self.sockets.certificate_metric());
+        metrics
     }
 }

@@ -99,7 +99,7 @@ pub(super) fn prepare(arguments: &mut Replica) -> Result<Option<u16>> {
     match count {
         Some(_) if has_state(&state_dir) || is_converting(&state_dir) => {
             // A wrong flag must leave the directory as it is.
-            super::resp::Front::new(arguments)?;
+            super::resp::ServerOptions::new(arguments)?;
             ensure!(
                 arguments.resp.is_some(),
                 "the configuration has a `cluster` line, which needs --resp"

@@ -240,8 +240,8 @@ impl Driver<'_> {
         }) = self.door.clients.known(caller)
         {
             self.counts.replies += 1;
-            if address == NOWHERE && self.front.exists {
-                return self.front.replies.push((question, view, reply.clone()));
+            if address == NOWHERE && self.local.exists {
+                return self.local.replies.push((question, view, reply.clone()));
             }
             self.cache_if_wanted(system, question, reply);
             let numbered =

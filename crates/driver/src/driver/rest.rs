@@ -28,7 +28,7 @@ impl Driver<'_> {
     /// Prepares to sleep. Unless it is [`Rest::Again`], ask the system, and then tell the driver
     /// that it [`woke`](Driver::woke).
     pub fn rest<Y: System>(&mut self, system: &mut Y, now: Time) -> Rest {
-        if !self.front.replies.is_empty() {
+        if !self.local.replies.is_empty() {
             return Rest::Restless;
         }
         if self.gate.is_some() {
@@ -48,7 +48,7 @@ impl Driver<'_> {
                 until = until.min(now.plus(EXECUTION_LAG));
             }
             let wakes = !flowing
-                || self.front.follows_log
+                || self.local.interest.follows_log
                 || self.core.has_waiting_reads()
                 || self.core.syncing() == Syncing::Eager;
             if !self.busy_poll && host.before_sleep(backup && wakes) {

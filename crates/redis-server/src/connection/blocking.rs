@@ -201,7 +201,7 @@ impl Connection {
         } else {
             let hub = &service.hub;
             let has_place = hub.waiters.has(Who {
-                front: hub.peers.own,
+                server: hub.peers.own,
                 client: self.client.id,
             });
             let poll = blocked.tried.filter(|_| !has_place).map(|at| at.plus(POLL));

@@ -15,7 +15,7 @@ use crate::service::Service;
 use electrode_redis_machine::clock::time;
 
 impl Connection {
-    /// Begins one of the front's own commands. Those about channels run at their place in the log, so
+    /// Begins one of the server's own commands. Those about channels run at their place in the log, so
     /// that all replicas know the same subscribers.
     pub(super) fn begin_here(
         &mut self,
@@ -118,7 +118,7 @@ impl Connection {
         }
     }
 
-    /// Answers one of the front's own commands.
+    /// Answers one of the server's own commands.
     pub(super) fn run(
         &mut self,
         service: &mut Service,

@@ -580,7 +580,7 @@ fn long_commands_share_their_room_and_strangers_have_none() {
     let command = set("a", 500_000);
     assert_eq!(lab.say(&one, &command[..100]), "");
     let mut others = Vec::new();
-    while let Some(lease) = lab.front.service().room.take(100_000) {
+    while let Some(lease) = lab.server.service().room.take(100_000) {
         others.push(lease);
     }
     let refused = "-TRYAGAIN too many long commands at a time: it was not executed ";
@@ -595,7 +595,7 @@ fn long_commands_share_their_room_and_strangers_have_none() {
     // One that stops half way is closed, and gives its room back.
     assert_eq!(lab.say(&one, &command[..100]), "");
     lab.wait(31_000);
-    assert!(one.is_closed() && lab.front.service().room.take(1 << 30).is_some());
+    assert!(one.is_closed() && lab.server.service().room.take(1 << 30).is_some());
     let mut lab = Lab::new(USERS);
     let stranger = lab.connect();
     let refused = "-NOAUTH Authentication required. ";

@@ -6,7 +6,7 @@ use electrode_store::batch::{Chain, Unit};
 use electrode_store::level;
 use electrode_vr::Time;
 
-use super::Front;
+use super::RedisServer;
 use super::writes::{Op, Sent};
 use crate::request::Outcome;
 
@@ -45,7 +45,7 @@ impl Chains {
     }
 }
 
-impl Front {
+impl RedisServer {
     fn chain_of(&self, membership: Membership, follows: bool) -> Option<Chain> {
         let id = (self.service.hub.peers.own).wrapping_add(membership.number?);
         Some(Chain { id, follows })

@@ -3,7 +3,7 @@
 use electrode_redis_machine::settings::catalog::receipt;
 use electrode_store::batch::{self, Results};
 
-use super::Front;
+use super::RedisServer;
 use crate::cluster::{Change, Times};
 use crate::request::Outcome;
 
@@ -16,7 +16,7 @@ pub(super) enum Origin {
     Report(u64),
 }
 
-impl Front {
+impl RedisServer {
     /// Takes the answers to a connection's first commands.
     #[inline]
     pub(super) fn on_executed(&mut self, id: u64, commands: u32, answers: &[u8]) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use electrode_vr::Time;
 
-use super::Front;
+use super::RedisServer;
 use crate::room::Rank;
 
 /// A place in the queue.
@@ -47,7 +47,7 @@ impl Crowd {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Gives the room that has returned to those that wait.
     pub(super) fn share_room(&mut self) {
         let (now, timeout) = (self.now(), self.timeout());

@@ -10,7 +10,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
 
 use super::ops::Context;
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::request::Outcome;
 use crate::service::Service;
 
@@ -73,7 +73,7 @@ impl DiskReports {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Refuses the first commands of a connection's request if the store would for lack of disk space. Otherwise
     /// it cuts the request before the first such command. True: the request has its outcome.
     pub(super) fn refuse_for_disks(&mut self, id: u64) -> bool {

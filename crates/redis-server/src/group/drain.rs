@@ -1,14 +1,14 @@
 //! An orderly stop: the server takes no further command, replies to those that it has taken, and then closes
 //! (docs/internals/redis-port.md, "Draining").
 
-use super::{Front, Transport};
+use super::{RedisServer, Transport};
 use crate::clients::Order;
 
 /// The longest drain, in twentieths of a command's timeout. Its 3 s outlast a failover, and leave time to save the
 /// state before a container runtime kills the process.
 pub(super) const DRAIN: u64 = 12;
 
-impl Front {
+impl RedisServer {
     /// Begins to drain at the first call. Call it after each poll, until it returns true: the process may then end.
     pub fn drain(&mut self, sockets: &mut dyn Transport) -> bool {
         if !self.service.settings.has_port {

@@ -1,4 +1,4 @@
-//! The front's part in a cache: it reports reads, evicts while it is the primary's, and delays writes
+//! The server's part in a cache: it reports reads, evicts while it is the primary's, and delays writes
 //! while eviction is behind.
 
 use electrode_store::Kv;
@@ -7,7 +7,7 @@ use electrode_store::command::Flags;
 use electrode_vr::Time;
 
 use super::ops::Context;
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::protocol::parser::number;
 use crate::request::{Contents, Request};
 use crate::service::Service;
@@ -26,7 +26,7 @@ const RETRY: u64 = 10 * MS;
 /// A write is delayed for at most one part in so many of its timeout.
 const LONGEST_DELAY: u64 = 5;
 
-/// The front of a store that evicts.
+/// The server of a store that evicts.
 #[derive(Debug, Default)]
 pub(super) struct Evictor {
     /// The reads that haven't been reported, and when they have to be.
@@ -125,7 +125,7 @@ impl Evictor {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// The same for a connection's new request.
     pub(super) fn note_uses(&mut self, id: u64) {
         if let (Some(evictor), Some(slot)) = (&mut self.evictor, self.slots.get(&id)) {

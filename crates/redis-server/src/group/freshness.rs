@@ -10,7 +10,7 @@ use electrode_store::level;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Time, View};
 
-use super::Front;
+use super::RedisServer;
 use super::ops::Context;
 use crate::request::{Kind, Outcome, UNCONFIRMED};
 use crate::service::Service;
@@ -122,7 +122,7 @@ fn longest_wait(service: &Service) -> u64 {
     })
 }
 
-impl Front {
+impl RedisServer {
     /// Notes the replica's view and role.
     pub(super) fn follow_role(&mut self) {
         let (now, view) = (self.now(), self.standing.view);

@@ -5,7 +5,7 @@ use electrode_redis_machine::settings::IDLE_TIMEOUT;
 use electrode_store::Kv;
 use electrode_vr::Time;
 
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::clients::Order;
 use crate::service::Service;
 
@@ -33,7 +33,7 @@ impl IdleClients {
     }
 }
 
-impl Front {
+impl RedisServer {
     pub(super) fn close_idle_clients(&mut self) {
         let now = self.now();
         let Some((timeout, _)) = self.idle.timeout.filter(|(_, next)| *next <= now) else {

@@ -5,7 +5,7 @@ use electrode_store::batch::ReadIndex;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use super::{Front, MS};
+use super::{MS, RedisServer};
 
 /// An estimate of the group's elapsed clock, which decides whether a key has expired. The store has only
 /// the time of the last op.
@@ -31,7 +31,7 @@ impl GroupClock {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Lets a connection's reads go on at once, if it allows that. False: they need a read index.
     pub(super) fn read_lagging(&mut self, id: u64) -> bool {
         let (now, service) = (self.now(), &self.service);

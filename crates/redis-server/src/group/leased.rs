@@ -3,7 +3,7 @@
 use electrode_driver::Local;
 use electrode_vr::{Leased, OpNumber, Time};
 
-use super::Front;
+use super::RedisServer;
 use super::reads::LAG;
 
 /// The reads that a lease has admitted, by their connections' numbers. Each goes through the log if it waits for too long.
@@ -38,7 +38,7 @@ impl LeasedReads {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Admits the waiting reads if this backup holds a lease. Returns whether any read can go on.
     pub(super) fn index_by_backup_lease(&mut self, replica: &mut Local<'_>) -> bool {
         if self.reads.has_waiting()

@@ -1,4 +1,4 @@
-//! The front's session with the group. It asks its own replica by a function call, and the others
+//! The server's session with the group. It asks its own replica by a function call, and the others
 //! as any client does. So a primary of an earlier release understands it too.
 
 use std::net::SocketAddr;
@@ -32,7 +32,7 @@ pub(super) struct Link {
     refused: Vec<Ended>,
 }
 
-/// The front takes a key that may do everything: the group's own, once every replica accepts that, or if no
+/// The server takes a key that may do everything: the group's own, once every replica accepts that, or if no
 /// other will do.
 fn key<'a>(replica: &Local<'a>) -> Option<&'a ClientKey> {
     let admin = replica.admin_key;

@@ -6,13 +6,13 @@ use electrode_store::batch::{self, LOCAL_RESULT, Results};
 use electrode_store::pipeline::PipelineResult;
 
 use super::writes::{Flight, Sent};
-use super::{Front, Transport};
+use super::{RedisServer, Transport};
 use crate::request::Outcome;
 
 const NO_RESULT: &str =
     "this replica is behind its group: the command was executed, but its reply is lost";
 
-impl Front {
+impl RedisServer {
     /// Ends a connection's request, or its first commands.
     pub(super) fn end(&mut self, id: u64, outcome: Outcome<'_>) {
         if matches!(outcome, Outcome::Refused(error) if self.on_redirect(id, error)) {

@@ -11,7 +11,7 @@ use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, SplitMix64, Time, View};
 use super::drain::DRAIN;
 use super::link::Link;
 use super::ops::Context;
-use super::{Front, Transport};
+use super::{RedisServer, Transport};
 use crate::clients::Order;
 use crate::service::{Service, Topology};
 
@@ -102,7 +102,7 @@ fn grace(service: &Service) -> u64 {
     service.span(GRACE + drain)
 }
 
-impl Front {
+impl RedisServer {
     /// Updates the topology. `has_new_primary`: another replica leads since the last poll.
     pub(super) fn follow_topology(
         &mut self,

@@ -1,6 +1,6 @@
 //! Reads, which every replica answers from its own store (docs/internals/protocol.md, rule 39).
 //!
-//! Without a lease the front asks for a read index, once for all reads that wait, and answers them when
+//! Without a lease the server asks for a read index, once for all reads that wait, and answers them when
 //! its store has got that far. The index is a read of the group like any other, so it is linearizable.
 
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use electrode_store::stopwatch::Stopwatch;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{ReadCounts, Time};
 
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::request::Outcome;
 use electrode_redis_machine::Job;
 
@@ -93,7 +93,7 @@ impl Reads {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Asks for the index of the reads that have come since the last one was asked for.
     pub(super) fn ask_for_index(&mut self, replica: &mut Local<'_>) {
         *replica.read_counts = std::mem::take(&mut self.reads.counts);

@@ -1,4 +1,4 @@
-//! The front's part in the group's settings: it follows those in the state, and reports this replica's
+//! The server's part in the group's settings: it follows those in the state, and reports this replica's
 //! flags and users file (`electrode_redis_machine::settings::Report`).
 
 use electrode_driver::Local;
@@ -15,7 +15,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Standing, Time, View};
 
 use super::ops::Context;
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::service::{Service, Settings};
 
 /// The pause before a report is sent again, in nanoseconds.
@@ -33,7 +33,7 @@ pub(super) struct Own {
     settled: Given,
     /// The last view in which those were compared with the replica's files.
     recorded_in: Option<View>,
-    /// The version of the settings that the front follows, and the digest of the users in effect.
+    /// The version of the settings that the server follows, and the digest of the users in effect.
     version: Option<u64>,
     pub(super) digest: u64,
     are_users_stored: bool,
@@ -261,7 +261,7 @@ impl Own {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Whether a new connection has to authenticate.
     #[must_use]
     pub fn has_users(&self) -> bool {

@@ -9,7 +9,7 @@ use electrode_store::watch::Event;
 use electrode_vr::Time;
 
 use super::changes::Origin;
-use super::{Front, Transport};
+use super::{RedisServer, Transport};
 use crate::clients::Order;
 use crate::cluster::{Calls, Change, Coordinator, Ticket, Times, To, Turn, is_read};
 use crate::request::Outcome;
@@ -114,7 +114,7 @@ impl Command {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// At the primary: what keeps the group from joining its cluster, or from reaching another group.
     #[must_use]
     pub fn cluster_problem(&self) -> Option<&str> {

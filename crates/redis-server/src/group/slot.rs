@@ -40,7 +40,7 @@ pub(super) struct Slot {
     pub(super) is_ready: bool,
     /// Whether its last step has left it waiting for its client.
     pub(super) awaits_command: bool,
-    /// Whether the front has taken its request.
+    /// Whether the server has taken its request.
     pub(super) is_asking: bool,
     /// The commands of that request that a lease has admitted, until they are counted.
     pub(super) leased_reads: u64,

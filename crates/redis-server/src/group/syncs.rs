@@ -6,7 +6,7 @@ use electrode_client::RequestError;
 use electrode_store::answer::Answer;
 use electrode_vr::{OpNumber, SyncReply, SyncRequest, Time, Token};
 
-use super::Front;
+use super::RedisServer;
 use crate::request::Outcome;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl Syncs {
     }
 }
 
-impl Front {
+impl RedisServer {
     pub(super) fn await_disks(&mut self, id: u64, until: Option<Time>) {
         let (now, token) = (self.now(), self.ops.seed());
         let deadline = until.unwrap_or(now.plus(self.timeout()));

@@ -313,10 +313,10 @@ fn a_group_of_level_1_gets_pipelines_and_says_what_has_to_wait() {
 
 #[test]
 fn a_list_of_all_subscriptions_includes_the_changes_that_are_under_way() {
-    let notice = |front: u8, items| Event::Notice {
+    let notice = |server: u8, items| Event::Notice {
         bytes: Notice {
-            replica: front,
-            front: front.into(),
+            replica: server,
+            server: server.into(),
             items,
         }
         .encode(),
@@ -328,8 +328,8 @@ fn a_list_of_all_subscriptions_includes_the_changes_that_are_under_way() {
     lab.is_broken = true;
     lab.say(&coming, b"subscribe new\r\n");
     lab.say(&leaving, b"unsubscribe old\r\n");
-    // Another front asks for the list, which follows both changes in the log.
-    let hub = &mut lab.front.service.hub;
+    // Another server asks for the list, which follows both changes in the log.
+    let hub = &mut lab.server.service.hub;
     hub.on_event(notice(2, vec![Item::Hello]), Time(0));
     let mut other = Hub::new(2, "", Clients::new(Room::new(0)));
     other.on_event(notice(1, hub.peers.next_items()), Time(0));

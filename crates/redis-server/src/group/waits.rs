@@ -4,7 +4,7 @@ use electrode_driver::Local;
 use electrode_store::answer::Answer;
 use electrode_vr::{OpNumber, Time};
 
-use super::{Front, MS};
+use super::{MS, RedisServer};
 use crate::request::Outcome;
 
 /// The acknowledgements are looked at after this time, in nanoseconds, and then less and less often.
@@ -36,6 +36,10 @@ impl Waits {
         });
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn deadline(&self, now: Time) -> Option<Time> {
         let next = |wait: &Wait| {
             let pause = (now.0.saturating_sub(wait.since.0) / 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
@@ -46,13 +50,7 @@ impl Waits {
     }
 }
 
-impl Front {
-    /// As [`electrode_driver::Front::awaits_backups`].
-    #[must_use]
-    pub fn awaits_backups(&self) -> bool {
-        !self.waits.0.is_empty()
-    }
-
+impl RedisServer {
     /// Replies to those who have their backups, or all that respond, or no more time.
     pub(super) fn end_waits(&mut self, replica: &Local<'_>) {
         for mut wait in std::mem::take(&mut self.waits.0) {

@@ -11,7 +11,7 @@ use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use super::{Front, MANY_CLIENTS, MS};
+use super::{MANY_CLIENTS, MS, RedisServer};
 use crate::connection::LONG_COMMAND;
 use crate::op_size::OpSize;
 use crate::pubsub::{AT_ONCE, Item, Notice};
@@ -92,7 +92,7 @@ pub(super) struct Flight {
 /// A unit of an op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sent {
-    /// The front's own notice.
+    /// The server's own notice.
     Notice,
     /// So many commands of a connection, and whether one of them may write.
     Request {
@@ -183,7 +183,7 @@ impl Op {
     }
 }
 
-impl Front {
+impl RedisServer {
     /// Takes a connection's request.
     pub(super) fn enqueue(&mut self, id: u64) {
         let (standing, is_late) = (self.standing, self.is_late(id));
@@ -295,14 +295,14 @@ impl Front {
             hub.list_more();
         }
         if !self.standing.has_batches() {
-            // Other fronts ask for everything when they hear of this one.
+            // Other servers ask for everything when they hear of this one.
             self.service.hub.peers.outbox.clear();
         }
         for lane in Lane::ALL {
-            let has_work = |front: &Front| {
+            let has_work = |server: &RedisServer| {
                 let has_more =
-                    || front.chains.has_due() || !front.service.hub.peers.outbox.is_empty();
-                !front.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
+                    || server.chains.has_due() || !server.service.hub.peers.outbox.is_empty();
+                !server.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
             };
             while has_work(self) && self.has_room(lane) {
                 match self.standing.has_batches() {
@@ -488,10 +488,10 @@ impl Front {
     }
 
     fn notice(&self, items: Vec<Item>) -> Vec<u8> {
-        let (replica, front) = (self.standing.index.0, self.service.hub.peers.own);
+        let (replica, server) = (self.standing.index.0, self.service.hub.peers.own);
         Notice {
             replica,
-            front,
+            server,
             items,
         }
         .encode()

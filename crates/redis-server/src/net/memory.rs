@@ -12,7 +12,7 @@ use electrode_wire::ClientKey;
 use crate::cluster::{Groups, Outgoing, Plan, To};
 use crate::group::{Readiness, Transport};
 
-/// A front's sockets. Clones are handles to the same ones.
+/// A server's sockets. Clones are handles to the same ones.
 #[derive(Clone, Debug, Default)]
 pub struct Sockets(Rc<RefCell<Shared>>);
 
@@ -106,14 +106,14 @@ impl Sockets {
         self.0.borrow_mut().from_groups.push_back((token, result));
     }
 
-    /// Whether the front has something to take.
+    /// Whether the server has something to take.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let shared = self.0.borrow();
         !shared.ready.is_empty() || !shared.arrived.is_empty() || !shared.from_groups.is_empty()
     }
 
-    /// The front's process has ended.
+    /// The server's process has ended.
     pub fn close_all(&self) {
         self.0.borrow_mut().has_ended = true;
         self.0
@@ -147,14 +147,14 @@ impl Stream {
         bytes
     }
 
-    /// How many bytes the front hasn't read, and how many the client hasn't.
+    /// How many bytes the server hasn't read, and how many the client hasn't.
     #[must_use]
     pub fn unread(&self) -> (usize, usize) {
         self.sockets
             .with(self.id, |pipe| (pipe.input.len(), pipe.output.len()))
     }
 
-    /// Whether the front has closed the connection.
+    /// Whether the server has closed the connection.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.sockets.with(self.id, |pipe| pipe.is_closed)

@@ -22,7 +22,7 @@ pub use client::TlsClient;
 /// Most bytes of a connection that wait to be encrypted or sent.
 const BUFFER: usize = 64 << 10;
 
-/// The certificate of the front, and perhaps the authority that has to have signed those of clients.
+/// The certificate of the server, and perhaps the authority that has to have signed those of clients.
 #[derive(Debug)]
 pub struct Tls {
     file: PathBuf,

@@ -87,7 +87,7 @@ impl Channels {
     pub(super) fn add_remote(&mut self, kind: Kind, name: &[u8], who: Who) {
         if self
             .remote
-            .add(who.front, (kind, name.to_vec(), who.client))
+            .add(who.server, (kind, name.to_vec(), who.client))
         {
             self.counts(kind).add(name);
         }
@@ -96,15 +96,15 @@ impl Channels {
     pub(super) fn remove_remote(&mut self, kind: Kind, name: &[u8], who: Who) {
         if self
             .remote
-            .remove(who.front, &(kind, name.to_vec(), who.client))
+            .remove(who.server, &(kind, name.to_vec(), who.client))
         {
             self.counts(kind).remove(name);
         }
     }
 
-    pub(super) fn forget_front(&mut self, front: u64) {
-        self.remote.begin_list(front);
-        self.remote.end_list(front);
+    pub(super) fn forget_server(&mut self, server: u64) {
+        self.remote.begin_list(server);
+        self.remote.end_list(server);
         self.sweep();
     }
 

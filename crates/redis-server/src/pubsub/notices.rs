@@ -1,4 +1,4 @@
-//! What fronts tell each other through the log, and which of them are alive.
+//! What servers tell each other through the log, and which of them are alive.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Kind, Needs};
 
-/// How often a front with subscribers says that it is alive, in nanoseconds.
+/// How often a server with subscribers says that it is alive, in nanoseconds.
 const PERIOD: u64 = 1_000_000_000;
 
 /// After so many periods of silence its subscribers no longer count.
@@ -16,28 +16,28 @@ const SILENT_PERIODS: u32 = 4;
 /// A client of any replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Who {
-    pub(crate) front: u64,
+    pub(crate) server: u64,
     pub(crate) client: u64,
 }
 
-/// What a front sends with a unit.
+/// What a server sends with a unit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Notice {
     /// Its replica's index.
     pub(crate) replica: u8,
     /// Its name.
-    pub(crate) front: u64,
+    pub(crate) server: u64,
     pub(crate) items: Vec<Item>,
 }
 
 /// A part of a notice. New kinds go at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Item {
-    /// The front still has subscribers.
+    /// The server still has subscribers.
     Alive,
-    /// The front asks the others for all their subscriptions.
+    /// The server asks the others for all their subscriptions.
     Hello,
-    /// The front has no subscriptions but those that follow.
+    /// The server has no subscriptions but those that follow.
     Complete,
     Listen {
         client: u64,
@@ -89,12 +89,12 @@ impl Notice {
     }
 }
 
-/// The other fronts.
+/// The other servers.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    /// This front's name.
+    /// This server's name.
     pub(crate) own: u64,
-    /// What this front has to tell with its next op.
+    /// What this server has to tell with its next op.
     pub(crate) outbox: VecDeque<Item>,
     /// By their replicas' indexes.
     known: BTreeMap<u8, Peer>,
@@ -103,7 +103,7 @@ pub(crate) struct Peers {
 
 #[derive(Debug)]
 struct Peer {
-    front: u64,
+    server: u64,
     /// Whether all its subscriptions are known.
     is_complete: bool,
     /// Ticks since its last notice. Counting them keeps a stall of this replica out of the result.
@@ -120,15 +120,15 @@ impl Peers {
         }
     }
 
-    /// Takes another front's notice. Returns the front that its replica had before.
+    /// Takes another server's notice. Returns the server that its replica had before.
     pub(super) fn heard(&mut self, notice: &Notice, now: Time) -> Option<u64> {
         let new = || Peer {
-            front: notice.front,
+            server: notice.server,
             is_complete: false,
             silent: 0,
         };
         let peer = self.known.entry(notice.replica).or_insert_with(new);
-        let earlier = (peer.front != notice.front).then(|| std::mem::replace(peer, new()).front);
+        let earlier = (peer.server != notice.server).then(|| std::mem::replace(peer, new()).server);
         peer.silent = 0;
         let mut items = notice.items.iter();
         peer.is_complete |= items
@@ -155,13 +155,13 @@ impl Peers {
         items
     }
 
-    /// Forgets all fronts, and returns them.
+    /// Forgets all servers, and returns them.
     pub(super) fn forget_all(&mut self) -> Vec<u64> {
         let known = std::mem::take(&mut self.known);
-        known.into_values().map(|peer| peer.front).collect()
+        known.into_values().map(|peer| peer.server).collect()
     }
 
-    /// Lets time pass. Returns the fronts that have just been silent for too long.
+    /// Lets time pass. Returns the servers that have just been silent for too long.
     pub(super) fn tick(&mut self, now: Time, has_subscribers: bool) -> Vec<u64> {
         if now < self.next_tick {
             return Vec::new();
@@ -175,7 +175,7 @@ impl Peers {
             peer.silent = peer.silent.saturating_add(1);
             if peer.silent == SILENT_PERIODS {
                 peer.is_complete = false;
-                silent.push(peer.front);
+                silent.push(peer.server);
             }
         }
         silent

@@ -1,7 +1,7 @@
 //! Blocked clients of all replicas, in the order of their commands in the log.
 //!
 //! The store never holds an element for a client: one whose replica has failed would lose it. Instead
-//! the front of the first client in a key's queue sends that client's command again.
+//! the server of the first client in a key's queue sends that client's command again.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{AT_ONCE, Who};
 use crate::clients::{Clients, Order};
 
-/// How long another front may leave an element for its client, in nanoseconds. Then its clients lose
+/// How long another server may leave an element for its client, in nanoseconds. Then its clients lose
 /// their places.
 const TURN: u64 = 200_000_000;
 
@@ -194,16 +194,16 @@ impl Waiters {
         }
     }
 
-    pub(super) fn forget_front(&mut self, front: u64) {
-        self.forgotten.insert(front, self.next_place);
+    pub(super) fn forget_server(&mut self, server: u64) {
+        self.forgotten.insert(server, self.next_place);
     }
 
     /// Removes the next clients of a forgotten server.
     fn remove_forgotten(&mut self) {
-        let Some((&front, &end)) = self.forgotten.first_key_value() else {
+        let Some((&server, &end)) = self.forgotten.first_key_value() else {
             return;
         };
-        let [first, last] = [0, u64::MAX].map(|client| Who { front, client });
+        let [first, last] = [0, u64::MAX].map(|client| Who { server, client });
         let (mut gone, mut keys) = (Vec::new(), 0);
         for (who, waiter) in self.all.range(first..=last).filter(|it| it.1.place < end) {
             gone.push(*who);
@@ -213,7 +213,7 @@ impl Waiters {
             }
         }
         if keys < AT_ONCE {
-            self.forgotten.remove(&front);
+            self.forgotten.remove(&server);
         }
         gone.into_iter().for_each(|who| self.remove(who));
     }
@@ -284,9 +284,9 @@ impl Waiters {
             return;
         }
         let late = self.turns.values().filter(|(until, _)| *until <= now);
-        let late: BTreeSet<u64> = late.map(|(_, who)| who.front).collect();
+        let late: BTreeSet<u64> = late.map(|(_, who)| who.server).collect();
         late.into_iter()
-            .for_each(|front| _ = self.forgotten.entry(front).or_insert(self.next_place));
+            .for_each(|server| _ = self.forgotten.entry(server).or_insert(self.next_place));
         if self.unvisited.is_empty() {
             self.remove_forgotten();
             self.mark_flushed();

@@ -1,4 +1,4 @@
-//! Counters of one replica's front, and its slow log.
+//! Counters of one replica's server, and its slow log.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;

@@ -27,7 +27,7 @@ fn pass_record(from: &mut Hub, to: &mut Hub) -> usize {
     let count = items.len();
     let bytes = Notice {
         replica: 0,
-        front: from.peers.own,
+        server: from.peers.own,
         items,
     }
     .encode();
@@ -130,7 +130,7 @@ fn a_step_exceeds_its_budget_by_one_subscribe_at_most() {
     const MICROS_EACH: usize = 10;
     for (clients, channels) in [(100, 30), (100, 100), (40, 500), (200, 100)] {
         let mut lab = large_lab();
-        let counts = lab.front.service().hub.channels.counts(Kind::Channel);
+        let counts = lab.server.service().hub.channels.counts(Kind::Channel);
         let counts = counts.clone();
         lab.work = Box::new(move || (counts.read().len() * MICROS_EACH * 1000) as u64);
         let streams: Vec<_> = (0..clients).map(|_| lab.connect()).collect();
@@ -183,7 +183,7 @@ fn an_entry_wakes_few_consumers_and_reaches_every_group() {
         workers.retain(|worker| worker.take().is_empty());
         assert_eq!(before - workers.len(), 2 * entries);
         let attempts: u64 = lab
-            .front
+            .server
             .service_mut()
             .statistics
             .of(electrode_redis_machine::table::find(b"xreadgroup")
@@ -231,10 +231,10 @@ fn control_records_do_not_pile_up_while_the_group_is_down() {
     lab.is_broken = true;
     drop(workers);
     (0..8).for_each(|_| lab.wait(20_000));
-    assert!(lab.front.service().hub.peers.outbox.len() <= 7 * AT_ONCE);
+    assert!(lab.server.service().hub.peers.outbox.len() <= 7 * AT_ONCE);
     lab.is_broken = false;
     (0..3).for_each(|_| lab.wait(20_000));
-    assert!(lab.front.service().hub.waiters.is_empty());
+    assert!(lab.server.service().hub.waiters.is_empty());
 }
 
 thread_local! {

@@ -4,9 +4,9 @@ use super::lab::Lab;
 
 /// Returns whether the drain is over when the server has nothing more to do.
 fn drain(lab: &mut Lab) -> bool {
-    lab.front.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets);
     lab.settle();
-    lab.front.drain(&mut lab.sockets)
+    lab.server.drain(&mut lab.sockets)
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn commands_in_flight_get_their_replies_and_later_ones_are_not_executed() {
     let client = lab.connect();
     client.send(b"incr n\r\nmulti\r\nincr n\r\nexec\r\nget n\r\n");
     lab.poll();
-    lab.front.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets);
     assert_eq!(
         lab.say(&client, b"set late 1\r\n"),
         ":1 +OK +QUEUED *1 :2 $1 2 (closed)"
@@ -33,10 +33,10 @@ fn a_blocked_client_is_withdrawn_and_takes_no_element() {
     // The first push is in flight, and the worker's key is in the second.
     producer.send(b"multi\r\nlpush other a\r\nexec\r\nlpush jobs a\r\n");
     lab.poll();
-    lab.front.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets);
     assert_eq!(lab.say(&worker, b""), "(closed)");
     assert_eq!(lab.machine.store().describe(0, b"jobs"), Some(("list", 1)));
-    assert!(lab.front.service().hub.waiters.is_empty());
+    assert!(lab.server.service().hub.waiters.is_empty());
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn input_is_read_until_the_client_closes_or_falls_silent() {
         lab.wait(400);
         assert_eq!(busy.unread(), (0, 0));
     }
-    assert_eq!(lab.front.service().hub.clients.len(), 1);
+    assert_eq!(lab.server.service().hub.clients.len(), 1);
     drop(busy);
     assert!(drain(&mut lab));
 }
@@ -79,7 +79,7 @@ fn a_write_that_the_group_does_not_answer_is_reported_as_unknown() {
     lab.say(&client, b"incr n\r\n");
     assert!(!drain(&mut lab));
     lab.poll_after(3000);
-    assert!(lab.front.drain(&mut lab.sockets));
+    assert!(lab.server.drain(&mut lab.sockets));
     let reply = String::from_utf8(client.take()).unwrap();
     assert!(
         reply.starts_with("-UNKNOWN") && client.is_closed(),

@@ -1,4 +1,4 @@
-//! A front for unit tests: the store and the front are real, and a few lines stand in for the replica.
+//! A server for unit tests: the store and the server are real, and a few lines stand in for the replica.
 
 use electrode_driver::Local;
 use electrode_store::batch::{Marks, marks_of};
@@ -10,13 +10,13 @@ use electrode_vr::{
 use electrode_wire::{Envelope, Question};
 
 use crate::net::memory::{Sockets, Stream};
-use crate::{Front, Machine, Settings, Workers};
+use crate::{Machine, RedisServer, Settings, Workers};
 use electrode_redis_machine::acl::Users;
 
 const MS: u64 = 1_000_000;
 
 pub(crate) struct Lab {
-    pub(crate) front: Front,
+    pub(crate) server: RedisServer,
     pub(crate) machine: Machine,
     pub(crate) sockets: Sockets,
     epoch: Epoch,
@@ -36,7 +36,7 @@ pub(crate) struct Lab {
     pub(crate) log_bytes: usize,
     /// Whether requests are lost.
     pub(crate) is_broken: bool,
-    /// What the replica reports to the front. It is replica 0, and executes requests in any view.
+    /// What the replica reports to the server. It is replica 0, and executes requests in any view.
     pub(crate) view: Option<View>,
     /// Whether it is a backup in any view. In view 0 its requests still arrive at the first attempt.
     pub(crate) is_backup: bool,
@@ -80,7 +80,7 @@ impl Lab {
         let mut epoch = Epoch::first(["a", "b", "c"]);
         epoch.levels = vec![(OpNumber(0), level)];
         let mut lab = Lab {
-            front: Front::new(settings, machine.clone(), [1, 2, 3]),
+            server: RedisServer::new(settings, machine.clone(), [1, 2, 3]),
             machine,
             sockets: Sockets::default(),
             epoch,
@@ -105,7 +105,7 @@ impl Lab {
             commit: OpNumber(0),
             replies: Vec::new(),
         };
-        // The front reports its flags.
+        // The server reports its flags.
         lab.settle();
         lab.ops = 0;
         lab
@@ -129,13 +129,13 @@ impl Lab {
         self.settle();
     }
 
-    /// Polls the front once after this time, as if the group took so long for the ops under way.
+    /// Polls the server once after this time, as if the group took so long for the ops under way.
     pub(crate) fn poll_after(&mut self, ms: u64) {
         self.now += ms;
         self.poll();
     }
 
-    /// Polls the front until it only waits for clients or for time.
+    /// Polls the server until it only waits for clients or for time.
     pub(crate) fn settle(&mut self) {
         while self.poll() {}
     }
@@ -178,13 +178,13 @@ impl Lab {
             replies: &mut self.replies,
             requests: &mut requests,
         };
-        self.front.poll(&mut replica, &mut self.sockets);
+        self.server.poll(&mut replica, &mut self.sockets);
         requests.retain(|_| !self.is_broken);
         let is_due = self
-            .front
+            .server
             .deadline()
             .is_some_and(|deadline| deadline <= now.plus((self.work)() - before));
-        if requests.is_empty() && !is_due && !self.front.has_jobs() {
+        if requests.is_empty() && !is_due && !self.server.has_jobs() {
             return false;
         }
         for (question, op) in requests {
@@ -219,7 +219,7 @@ impl Lab {
                 if let Some(ops) = self.machine.resolve(&context, op) {
                     break ops;
                 }
-                self.front.serve_scripts();
+                self.server.serve_scripts();
             },
             false => vec![op.to_vec()],
         };

@@ -69,20 +69,20 @@ fn the_subscriptions_of_a_closed_connection_end_a_few_at_a_time() {
         lab.say(&stream, &command(&words.collect::<Vec<_>>()));
     }
     let counted = |lab: &Lab| {
-        let channels = &lab.front.service().hub.channels;
+        let channels = &lab.server.service().hub.channels;
         let each = [Kind::Channel, Kind::Pattern].map(|kind| channels.counts(kind).read().len());
         each.into_iter().sum::<usize>()
     };
     assert_eq!(counted(&lab), 20 * AT_ONCE);
-    let id = lab.front.service().hub.clients.ids()[0];
-    let service = lab.front.service_mut();
+    let id = lab.server.service().hub.clients.ids()[0];
+    let service = lab.server.service_mut();
     service.hub.clients.order(id, crate::clients::Order::Close);
     let mut left = 20 * AT_ONCE;
     while left > 0 {
         lab.poll();
         let before = std::mem::replace(&mut left, counted(&lab));
         assert!(before - left <= AT_ONCE, "{before} to {left}");
-        lab.front.service().hub.assert_invariants();
+        lab.server.service().hub.assert_invariants();
     }
     assert!(stream.is_closed());
     assert_eq!(lab.say(&other, b"publish 7 text\r\n"), ":0 ");

@@ -106,7 +106,7 @@ fn the_table_of_cached_keys_is_bounded() {
         let key = format!("{number}{}", "k".repeat(50_000));
         lab.say(&client, &command(&["get", &key]));
     }
-    assert!((100..200).contains(&lab.front.service().hub.tracking.keys()));
+    assert!((100..200).contains(&lab.server.service().hub.tracking.keys()));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
         clients.iter().for_each(|client| client.send(&input));
         lab.is_broken = true;
         lab.settle();
-        assert!(lab.front.service().statistics.bytes_in < 48 * MIB as u64);
+        assert!(lab.server.service().statistics.bytes_in < 48 * MIB as u64);
         lab.is_broken = false;
         (0..20).for_each(|_| lab.wait(100));
         for client in &clients {

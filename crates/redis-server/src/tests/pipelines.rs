@@ -118,7 +118,7 @@ fn a_pipeline_in_any_pieces_gets_the_replies_of_one_command_at_a_time() {
                 .into_iter()
                 .map(|piece| lab.say(&stream, piece))
                 .collect();
-            lab.front.assert_invariants();
+            lab.server.assert_invariants();
             replies
         };
         let all = commands.concat();

@@ -26,7 +26,7 @@ fn nothing_follows_a_reply_for_which_there_is_no_room() {
         ] {
             lab.say(&client, &command(&words));
         }
-        let _all_but_a_little = lab.front.service().room.take((1 << 30) - 200_000).unwrap();
+        let _all_but_a_little = lab.server.service().room.take((1 << 30) - 200_000).unwrap();
         client.send((lines.replace(';', "\r\n") + "\r\n").as_bytes());
         lab.settle();
         let said = String::from_utf8(client.take()).unwrap();

@@ -283,7 +283,7 @@ fn the_sentinel_port_has_its_own_password_and_no_access_to_the_data() {
     let requests = b"auth data\r\npublish +switch-master x\r\nset k v\r\n";
     assert_eq!(lab.say(&client, requests), "+OK :0 +OK ");
     let others = Users::parse("user other on >new ~* &* +@all").unwrap();
-    lab.front.service_mut().loaded = Some(others);
+    lab.server.service_mut().loaded = Some(others);
     assert_eq!(lab.say(&client, b""), "(closed)");
     assert_eq!(lab.say(&sentinel, b"ping\r\n"), "+PONG ");
     assert!(

@@ -4,7 +4,7 @@ use electrode_store::Kv;
 
 use crate::tests::lab::{Lab, command};
 
-/// A front whose store has the keys `n` (7), `l` (a, b) and `h` (f: v).
+/// A server whose store has the keys `n` (7), `l` (a, b) and `h` (f: v).
 pub(super) fn lab(users: &str) -> Lab {
     let mut lab = Lab::new(users);
     lab.say(&lab.connect(), b"set n 7\r\nrpush l a b\r\nhset h f v\r\n");

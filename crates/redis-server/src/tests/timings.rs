@@ -33,7 +33,7 @@ fn every_command_is_timed_wherever_it_runs() {
         &other,
         b"eval \"for i = 1, 3 do redis.call('incr', 'n') end\" 0\r\nacl setuser u >secret\r\n",
     );
-    let slow = lab.front.service().statistics.slow.iter().rev();
+    let slow = lab.server.service().statistics.slow.iter().rev();
     let slow: Vec<_> = slow
         .map(|line| (&line.words[0][..], line.name.as_str()))
         .collect();
@@ -66,7 +66,7 @@ fn the_slow_log_has_a_connections_own_commands_without_passwords() {
         b"config set slowlog-log-slower-than 0\r\nclient list type normal\r\n",
     );
     lab.say(&stream, b"auth secret\r\nhello 2 auth u secret\r\n");
-    let slow = lab.front.service().statistics.slow.iter().rev();
+    let slow = lab.server.service().statistics.slow.iter().rev();
     let slow: Vec<_> = slow.map(|line| line.words.join(&b' ')).collect();
     assert_eq!(slow, [&b"client list type normal"[..], b"auth", b"hello"]);
 }

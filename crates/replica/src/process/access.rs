@@ -44,7 +44,7 @@ impl Process<'_> {
     /// Users and keys can change while the replica runs.
     pub(super) fn look_at_access(&mut self) {
         let is_open = self.driver.door().is_open_to_anyone();
-        let is_bypassed = is_open && self.front.as_ref().is_some_and(|it| it.has_users());
+        let is_bypassed = is_open && self.port.as_ref().is_some_and(|it| it.has_users());
         if !std::mem::replace(&mut self.linux.bypasses_users, is_bypassed) && is_bypassed {
             tracing::warn!("{OPEN_PORT}");
         }

@@ -23,9 +23,9 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use electrode_driver::Local;
+use electrode_driver::{Interest, Local};
 use electrode_redis_server::net::memory::Sockets;
-use electrode_redis_server::{Front, Machine, Settings, Workers};
+use electrode_redis_server::{Machine, RedisServer, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
 use electrode_store::batch::{Header, Kind};
 use electrode_store::watch::{Event, Wanted};
@@ -131,7 +131,7 @@ impl Shared {
             ..settings
         };
         let mut random = Random::new(started.entropy);
-        let front = Front::new(settings, machine.clone(), [(); 3].map(|()| random.next()));
+        let front = RedisServer::new(settings, machine.clone(), [(); 3].map(|()| random.next()));
         let (sockets, has_level, shared) = (Sockets::default(), Rc::default(), Rc::clone(self));
         (self.fronts.borrow_mut())
             .insert(started.replica, (sockets.clone(), Rc::clone(&has_level)));
@@ -177,7 +177,7 @@ impl Service for Redis {
 
 /// A front with its sockets.
 struct Attached {
-    front: Front,
+    front: RedisServer,
     sockets: Sockets,
     has_level: HasLevel,
     view: Option<View>,
@@ -191,26 +191,19 @@ impl Drop for Attached {
     }
 }
 
-impl electrode_driver::Front for Attached {
-    fn poll(&mut self, mut replica: Local<'_>) {
+impl electrode_driver::LocalClient for Attached {
+    fn poll(&mut self, mut replica: Local<'_>) -> Interest {
         self.has_level.set(replica.epoch.level() >= 2);
         if std::mem::replace(&mut self.view, replica.view) != replica.view {
             self.shared.disturbed.set(self.shared.now.get());
         }
-        self.front.poll(&mut replica, &mut self.sockets);
+        let interest = self.front.poll(&mut replica, &mut self.sockets);
         self.front.assert_invariants();
+        interest
     }
 
     fn deadline(&self) -> Option<Time> {
         self.front.deadline()
-    }
-
-    fn follows_log(&self) -> bool {
-        self.front.follows_log()
-    }
-
-    fn awaits_backups(&self) -> bool {
-        self.front.awaits_backups()
     }
 }
 

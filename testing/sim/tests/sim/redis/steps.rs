@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use electrode_driver::Local;
+use electrode_driver::{Interest, Local};
 use electrode_redis_server::net::memory::{Sockets, Stream};
-use electrode_redis_server::{Front, Machine, Settings, Workers};
+use electrode_redis_server::{Machine, RedisServer, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Service, Started, Store, run_service};
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
 use electrode_store::{Kv, level};
@@ -135,7 +135,7 @@ impl Service for Steps {
             Machine::new(Kv::default(), Workers::Simulated(3)).with_flags(flags_of(started));
         let entropy = [1, 2, 3].map(|bits| started.entropy.rotate_left(bits));
         let server = MeteredServer {
-            front: Front::new(Settings::default(), machine.clone(), entropy),
+            front: RedisServer::new(Settings::default(), machine.clone(), entropy),
             sockets: Sockets::default(),
             busy_until: Time(0),
             steps: self.clone(),
@@ -167,7 +167,7 @@ impl Observer for Rc<Steps> {
 
 /// A server whose clock advances with its work, so that its budgets apply.
 struct MeteredServer {
-    front: Front,
+    front: RedisServer,
     sockets: Sockets,
     busy_until: Time,
     steps: Rc<Steps>,
@@ -179,30 +179,23 @@ impl Drop for MeteredServer {
     }
 }
 
-impl electrode_driver::Front for MeteredServer {
-    fn poll(&mut self, replica: Local<'_>) {
+impl electrode_driver::LocalClient for MeteredServer {
+    fn poll(&mut self, replica: Local<'_>) -> Interest {
         let (start, worked) = ((replica.clock)().max(self.busy_until), work::now());
         let mut clock = || start.plus(work::now() - worked);
         let mut replica = Local {
             clock: &mut clock,
             ..replica
         };
-        self.steps.measure("a poll", || {
+        let interest = self.steps.measure("a poll", || {
             self.front.poll(&mut replica, &mut self.sockets)
         });
         self.busy_until = clock();
+        interest
     }
 
     fn deadline(&self) -> Option<Time> {
         self.front.deadline()
-    }
-
-    fn follows_log(&self) -> bool {
-        self.front.follows_log()
-    }
-
-    fn awaits_backups(&self) -> bool {
-        self.front.awaits_backups()
     }
 }
 

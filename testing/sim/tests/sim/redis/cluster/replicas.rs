@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use electrode_client::session::{Session, Settings as SessionSettings};
-use electrode_driver::Local;
+use electrode_driver::{Interest, Local};
 use electrode_redis_machine::settings::ports::{Address, Ports};
 use electrode_redis_server::cluster::{Plan, is_read};
 use electrode_redis_server::net::memory::Sockets;
-use electrode_redis_server::{Front, Machine, Settings, Workers};
+use electrode_redis_server::{Machine, RedisServer, Settings, Workers};
 use electrode_sim::{Port, Random, Service, Started, Store};
 use electrode_store::Kv;
 use electrode_store::batch::{Header, Kind};
@@ -74,7 +74,7 @@ impl Service for Group {
         let (mut random, process) = (Random::new(started.entropy), Rc::<Process>::default());
         (shared.processes.borrow_mut()).insert((shard, started.replica), Rc::clone(&process));
         let attached = Attached {
-            front: Front::new(settings, machine.clone(), [(); 3].map(|()| random.next())),
+            front: RedisServer::new(settings, machine.clone(), [(); 3].map(|()| random.next())),
             session: Session::new(SessionSettings::new(MAX_REPLICAS), random.next()),
             epoch: None,
             process,
@@ -99,7 +99,7 @@ impl Service for Group {
 }
 
 struct Attached {
-    front: Front,
+    front: RedisServer,
     session: Session,
     epoch: Option<u32>,
     process: Rc<Process>,
@@ -154,12 +154,12 @@ impl Attached {
     }
 }
 
-impl electrode_driver::Front for Attached {
-    fn poll(&mut self, mut replica: Local<'_>) {
+impl electrode_driver::LocalClient for Attached {
+    fn poll(&mut self, mut replica: Local<'_>) -> Interest {
         self.process.leads.set(replica.leads);
         self.serve_others(&mut replica);
         self.front
-            .poll(&mut replica, &mut self.process.sockets.clone());
+            .poll(&mut replica, &mut self.process.sockets.clone())
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -168,14 +168,6 @@ impl electrode_driver::Front for Attached {
             .into_iter()
             .chain(self.session.deadline())
             .min()
-    }
-
-    fn follows_log(&self) -> bool {
-        self.front.follows_log()
-    }
-
-    fn awaits_backups(&self) -> bool {
-        self.front.awaits_backups()
     }
 }
 

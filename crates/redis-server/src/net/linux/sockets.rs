@@ -1,4 +1,4 @@
-//! The front's sockets. Connections are edge-triggered, so one that waits costs nothing.
+//! The server's sockets. Connections are edge-triggered, so one that waits costs nothing.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -20,6 +20,7 @@ use crate::by_id::ById;
 use crate::cluster::Groups;
 use crate::group::{Readiness, Transport, append_by};
 use crate::net::tls::{Session, Tls};
+use crate::service::Metric;
 
 /// Most connections that are accepted at a time.
 pub(super) const ACCEPTED: usize = 64;
@@ -44,15 +45,16 @@ enum Listener {
     Encrypted(Handshakes),
 }
 
+/// The sockets of a Redis server. Their descriptor is readable while one of them needs attention.
 #[derive(Debug)]
-pub(super) struct Sockets {
+pub struct Sockets {
     epoll: OwnedFd,
     /// The replica's epoll, which then has the connections, and what is added to their numbers there.
     shared: Option<(OwnedFd, u64)>,
     events: Events,
     listener: Option<Listener>,
     sentinel: Option<Listener>,
-    is_encrypted: bool,
+    tls: Option<Arc<Tls>>,
     /// With the session, if the connection is encrypted.
     streams: ById<(TcpStream, Option<Session>)>,
     last_id: u64,
@@ -75,7 +77,7 @@ impl std::fmt::Debug for Events {
 impl Sockets {
     pub(super) fn new(
         [listener, sentinel]: [Option<TcpListener>; 2],
-        tls: Option<&Arc<Tls>>,
+        tls: Option<Arc<Tls>>,
         handshakes: usize,
         replica: SocketAddr,
     ) -> io::Result<Sockets> {
@@ -89,7 +91,7 @@ impl Sockets {
         // Without the privilege it is the system's limit.
         let _ = sockopt::set_socket_recv_buffer_size_force(&datagrams, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&datagrams, QUEUE_BYTES));
-        let start = |listener: Option<TcpListener>| match (listener, tls) {
+        let start = |listener: Option<TcpListener>| match (listener, &tls) {
             (None, _) => Ok(None),
             (Some(listener), None) => Ok(Some(Listener::Plain(listener))),
             (Some(listener), Some(tls)) => Handshakes::start(listener, Arc::clone(tls), handshakes)
@@ -121,7 +123,7 @@ impl Sockets {
             events: Events(Vec::with_capacity(EVENTS)),
             listener,
             sentinel,
-            is_encrypted: tls.is_some(),
+            tls,
             streams: ById::default(),
             last_id: 0,
             ready: VecDeque::new(),
@@ -144,8 +146,16 @@ impl Sockets {
         Ok(())
     }
 
+    /// The metric of the port's certificate, if there is a port.
+    #[must_use]
+    pub fn certificate_metric(&self) -> Option<Metric> {
+        let help = "When the certificate in use expires, in seconds since 1970; 0 without TLS.";
+        let expiry = self.tls.as_ref().map_or(0, |tls| tls.expiry());
+        (self.listener.is_some()).then_some(("redis_certificate_expiry_seconds", help, expiry))
+    }
+
     /// Takes the epoll's events.
-    pub(super) fn wait(&mut self) {
+    pub fn wait(&mut self) {
         let mut events = std::mem::take(&mut self.events.0);
         events.clear();
         let spare = rustix::buffer::spare_capacity(&mut events);
@@ -164,13 +174,13 @@ impl Sockets {
         self.events.0 = events;
     }
 
-    /// Later connections are added to this epoll.
-    pub(super) fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
+    /// Adds later connections to the replica's epoll, each with its number plus `base`.
+    pub fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
         self.shared = Some((epoll, base));
     }
 
     /// Takes a connection's event.
-    pub(super) fn on_changed(&mut self, id: u64, flags: EventFlags) {
+    pub fn on_changed(&mut self, id: u64, flags: EventFlags) {
         let changed = Readiness::Changed {
             readable: flags.contains(EventFlags::IN),
             writable: flags.contains(EventFlags::OUT),
@@ -274,7 +284,7 @@ impl Transport for Sockets {
     }
 
     fn holds(&mut self, id: u64) -> bool {
-        self.is_encrypted
+        self.tls.is_some()
             && self.stream(id).is_ok_and(|(stream, tls)| {
                 tls.is_some_and(|tls| tls.send(stream).is_ok() && tls.holds())
             })

@@ -1,29 +1,25 @@
-//! A front with sockets of its own, served in the replica's event loop.
+//! The Redis server with its sockets, as the replica's event loop serves it.
 
 use std::os::fd::{AsFd, OwnedFd};
 
 pub use rustix::event::epoll::EventFlags;
 
-/// A front whose descriptor is readable while one of its sockets needs attention.
-pub trait Front: electrode_driver::Front + AsFd {
+/// A Redis server and its sockets. Its descriptor is readable while one of them needs attention.
+pub trait RedisPort: electrode_driver::LocalClient + AsFd {
     /// The descriptor is readable. The next poll looks at the sockets.
     fn on_readable(&mut self);
     /// It may add edge-triggered connections to the replica's epoll, each with its number plus `base`. That saves
     /// a system call for each wake-up.
-    fn share_epoll(&mut self, _epoll: OwnedFd, _base: u64) {}
+    fn share_epoll(&mut self, epoll: OwnedFd, base: u64);
     /// Such a connection has changed.
-    fn on_client(&mut self, _id: u64, _flags: EventFlags) {}
+    fn on_client(&mut self, id: u64, flags: EventFlags);
     /// Takes no further command from now on. Returns whether its clients have all their replies, or have had time
     /// enough.
     fn drain(&mut self) -> bool;
     /// Whether its clients have to authenticate.
-    fn has_users(&self) -> bool {
-        false
-    }
+    fn has_users(&self) -> bool;
     /// Brings its report of a cluster up to date.
-    fn report_cluster(&mut self, _report: &mut Option<crate::ClusterReport>) {}
+    fn report_cluster(&mut self, report: &mut Option<crate::ClusterReport>);
     /// What it adds to `/metrics`.
-    fn metrics(&self) -> Vec<crate::Metric> {
-        Vec::new()
-    }
+    fn metrics(&self) -> Vec<crate::Metric>;
 }

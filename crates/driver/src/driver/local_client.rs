@@ -14,28 +14,33 @@ use super::{Armed, Driver, Health, Ready};
 use crate::clients::Known;
 use crate::{NOWHERE, Received, System};
 
-/// How often a front may ask and be answered before the replica looks at its other inputs.
+/// How often a local client may ask and be answered before the replica looks at its other inputs.
 const ROUNDS: usize = 3;
 
 /// No further round begins after so many nanoseconds.
 const ROUNDS_WITHIN: u64 = super::MS;
 
 /// A client that runs on the replica's thread.
-pub trait Front {
+pub trait LocalClient {
     /// Takes the replies, does a bounded amount of work, and adds requests.
-    fn poll(&mut self, replica: Local<'_>);
+    fn poll(&mut self, replica: Local<'_>) -> Interest;
     /// When it has to be polled again.
     fn deadline(&self) -> Option<Time>;
+}
+
+/// What a local client waits for after a poll, besides its replies.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Interest {
     /// Whether it waits for ops to be executed. A backup then wakes for each Prepare.
-    fn follows_log(&self) -> bool;
+    pub follows_log: bool,
     /// Whether it waits for acknowledgements beyond a quorum, which the kernel only records.
-    fn awaits_backups(&self) -> bool;
+    pub awaits_backups: bool,
 }
 
 /// Takes a time and an op, and may return its result.
 type LeasedRead<'a> = &'a dyn Fn(Time, &[u8]) -> Option<Vec<u8>>;
 
-/// The replica as its front sees it.
+/// The replica as its local client sees it.
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Local<'a> {
     /// Reads the clock.
@@ -48,7 +53,7 @@ pub struct Local<'a> {
     pub conflicts: &'a Conflicts,
     /// Whether it is a backup that can answer a read itself, if need be by asking the primary.
     pub serves_reads: bool,
-    /// The front adds its reads here.
+    /// The local client adds its reads here.
     pub read_counts: &'a mut ReadCounts,
     /// This replica and its group.
     pub envelope: Envelope,
@@ -86,13 +91,13 @@ pub struct Local<'a> {
     pub requests: &'a mut Vec<(Question, Payload)>,
 }
 
-/// What is under way between a driver and its front.
+/// What is under way between a driver and its local client.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Exchange {
     pub(super) replies: Vec<(Question, View, Reply)>,
     requests: Vec<(Question, Payload)>,
-    pub(super) follows_log: bool,
-    /// Whether there is a front.
+    pub(super) interest: Interest,
+    /// Whether there is a local client.
     pub(super) exists: bool,
     kept_state: bool,
 }
@@ -108,16 +113,16 @@ impl Exchange {
 }
 
 impl Driver<'_> {
-    /// Polls the front, and takes a turn for its requests. Call it after each [`Driver::turn`].
+    /// Polls the local client, and takes a turn for its requests. Call it after each [`Driver::turn`].
     pub fn serve<Y: System>(
         &mut self,
         system: &mut Y,
-        front: &mut dyn Front,
+        client: &mut dyn LocalClient,
     ) -> Result<(), Y::Error> {
-        self.front.exists = true;
+        self.local.exists = true;
         let until = self.now.plus(ROUNDS_WITHIN);
         for _ in 0..ROUNDS {
-            if front.awaits_backups() && self.gate.is_none() {
+            if self.local.interest.awaits_backups && self.gate.is_none() {
                 self.give_heard(system)?;
             }
             let (status, view) = self.core.status_and_view();
@@ -134,7 +139,7 @@ impl Driver<'_> {
                     _ => leased,
                 }
             };
-            front.poll(Local {
+            self.local.interest = client.poll(Local {
                 clock: &mut || shared.borrow_mut().now(),
                 backup_lease: &backup_lease,
                 conflicts: self.core.conflicts(),
@@ -159,35 +164,34 @@ impl Driver<'_> {
                 commit: self.core.commit(),
                 latest_loss: self.core.latest_loss(),
                 voters_with: &|op| self.core.voters_with(op),
-                kept_state: self.front.kept_state,
+                kept_state: self.local.kept_state,
                 disk_is_low,
-                replies: &mut self.front.replies,
-                requests: &mut self.front.requests,
+                replies: &mut self.local.replies,
+                requests: &mut self.local.requests,
             });
             if read_counts != ReadCounts::default() {
                 self.core.count_reads(self.now, read_counts);
             }
-            if self.front.requests.is_empty() {
+            if self.local.requests.is_empty() {
                 break;
             }
             // A lease is judged by a time at which the read had arrived.
             self.now = system.now();
-            let mut requests = std::mem::take(&mut self.front.requests);
+            let mut requests = std::mem::take(&mut self.local.requests);
             for (question, op) in requests.drain(..) {
                 let received = self.admit_local(question, op);
                 self.take(system, received)?;
             }
-            self.front.requests = requests;
+            self.local.requests = requests;
             self.turn(system, Ready::default())?;
-            if self.front.replies.is_empty() || self.now > until {
+            if self.local.replies.is_empty() || self.now > until {
                 break;
             }
         }
-        self.front.follows_log = front.follows_log();
         Ok(())
     }
 
-    /// The front has no address, which is how its replies find it.
+    /// The local client has no address, which is how its replies find it.
     fn admit_local(&mut self, question: Question, op: Payload) -> Received {
         let Question {
             client, request, ..

@@ -76,8 +76,9 @@ impl Lull {
     }
 }
 
+/// Runs the passes of defragmentation, a slice at a time.
 #[derive(Debug, Default)]
-pub(super) struct Defragmenter {
+pub struct Defragmenter {
     next_check: Time,
     /// While a pass is under way.
     next_slice: Option<Time>,
@@ -93,7 +94,8 @@ pub(super) struct Defragmenter {
 }
 
 impl Defragmenter {
-    pub(super) fn poll(&mut self, machine: &Machine, clock: &mut dyn FnMut() -> Time) {
+    /// Does the work that is due.
+    pub fn poll(&mut self, machine: &Machine, clock: &mut dyn FnMut() -> Time) {
         let now = clock();
         if now >= self.next_check {
             self.check(machine, now);
@@ -138,7 +140,9 @@ impl Defragmenter {
     }
 
     /// Checks need none, since heartbeats wake a replica.
-    pub(super) fn deadline(&self) -> Option<Time> {
+    /// When it has to be polled again.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Time> {
         self.next_slice
     }
 }
