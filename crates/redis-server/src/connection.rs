@@ -170,7 +170,7 @@ enum Purpose {
 
 /// What happens with a command.
 #[derive(Clone, Copy, Debug)]
-enum Route {
+enum Handling {
     /// It joins the request.
     Batch,
     /// It is a request of its own, and may wait.
@@ -379,17 +379,19 @@ impl Connection {
                 &many
             }
         };
-        let route = match &found {
-            Ok(Found::Command) => self.route(service, words),
+        let handling = match &found {
+            Ok(Found::Command) => self.classify(service, words),
             Ok(_) => Err(self.too_long()),
             Err(error) => Err(format!("ERR {error}")),
         };
-        if is_ahead && !matches!(route, Ok((_, place, route)) if chain::may_follow(place, route)) {
+        if is_ahead
+            && !matches!(handling, Ok((_, place, handling)) if chain::may_follow(place, handling))
+        {
             self.held = Some(found);
             return false;
         }
-        let joins = matches!(route, Ok((_, place, Route::Batch))
-            if !(self.fills_op(service) && chain::may_follow(place, Route::Batch)));
+        let joins = matches!(handling, Ok((_, place, Handling::Batch))
+            if !(self.fills_op(service) && chain::may_follow(place, Handling::Batch)));
         if self.is_gathering() && !(joins && self.is_request_short()) {
             let Some(lease) = joins.then(|| self.room_for(service, words)).flatten() else {
                 // Answers keep the order of the commands.
@@ -398,10 +400,10 @@ impl Connection {
             };
             lease.join(&mut self.request.lease);
         }
-        if matches!(route, Ok((_, _, Route::Here)) | Err(_))
+        if matches!(handling, Ok((_, _, Handling::Here)) | Err(_))
             && found == Ok(Found::Command)
             && !is_ahead
-            && self.needs_present_users(service, words, &route)
+            && self.needs_present_users(service, words, &handling)
         {
             (self.held, self.request.kind) = (Some(found), request::Kind::Settings);
             self.ask(service, Purpose::Current);
@@ -409,8 +411,8 @@ impl Connection {
             return false;
         }
         self.replies.begin_command();
-        let (command, place, route) = match route {
-            Ok(route) => route,
+        let (command, place, handling) = match handling {
+            Ok(handling) => handling,
             Err(error) => {
                 self.closes = found.is_err();
                 if let (Ok(Found::Command), Some(command)) =
@@ -428,14 +430,14 @@ impl Connection {
         }
         let cached = self.cached_by(command, words);
         let is_client = place == Place::Here(Here::Client);
-        match route {
-            Route::Queue(_) => self.caching.is_unsure |= is_client,
+        match handling {
+            Handling::Queue(_) => self.caching.is_unsure |= is_client,
             // As in Redis, CLIENT CACHING counts for the next command or transaction.
             _ if is_client || self.transaction.is_some() || place == Place::Here(Here::Multi) => {}
             _ => self.caching.end_command(),
         }
-        match route {
-            Route::Batch => {
+        match handling {
+            Handling::Batch => {
                 let bytes = self.bytes_to_reserve(service, words);
                 self.request.commands.reserve(bytes);
                 if self.parser.is_encoded() && !self.is_gathering() {
@@ -451,7 +453,7 @@ impl Connection {
                 }
                 return self.replies != Replies::NotThis;
             }
-            Route::Queue(slot) => {
+            Handling::Queue(slot) => {
                 let change = self.change_for(service, command, words);
                 let transaction = self.transaction.as_mut().expect("it is open");
                 let queued = match self.parser.shortage() {
@@ -462,18 +464,18 @@ impl Connection {
                 transaction.cache(cached);
                 self.on_queued(service, queued);
             }
-            Route::Block => {
+            Handling::Block => {
                 let call = Call::new(words);
                 self.block(service, command, call, cached);
             }
             // These are frequent, and need neither their words nor the group's settings.
-            Route::Here if place == Place::Here(Here::Multi) => {
+            Handling::Here if place == Place::Here(Here::Multi) => {
                 self.run_as(service, command, Connection::multi)
             }
-            Route::Here if place == Place::Here(Here::Exec) => {
+            Handling::Here if place == Place::Here(Here::Exec) => {
                 self.run_as(service, command, Connection::exec)
             }
-            Route::Here => {
+            Handling::Here => {
                 let call = Call::new(words);
                 self.begin_here(service, command, call);
                 if is_client && service.hub.clients.len() > MANY_CLIENTS {
@@ -575,11 +577,11 @@ impl Connection {
     }
 
     /// Decides what happens with a command, or why it isn't executed.
-    fn route(
+    fn classify(
         &self,
         service: &Service,
         words: &[&[u8]],
-    ) -> Result<(&'static Command, Place, Route), String> {
+    ) -> Result<(&'static Command, Place, Handling), String> {
         let Some((command, place)) = table::locate(words[0]) else {
             return Err(unknown(words));
         };
@@ -604,15 +606,15 @@ impl Connection {
             true => self.slot_for(service, (command, place), words)?,
             false => None,
         };
-        let route = match place {
+        let handling = match place {
             _ if self.transaction.is_some() && !command.flags.contains(Flags::UNQUEUED) => {
-                Route::Queue(slot)
+                Handling::Queue(slot)
             }
-            Place::Here(_) => Route::Here,
-            _ if blocking::may_wait(command, words) => Route::Block,
-            Place::Store | Place::Primary(_) => Route::Batch,
+            Place::Here(_) => Handling::Here,
+            _ if blocking::may_wait(command, words) => Handling::Block,
+            Place::Store | Place::Primary(_) => Handling::Batch,
         };
-        Ok((command, place, route))
+        Ok((command, place, handling))
     }
 
     /// Answers an error instead of executing a command. A transaction can't be executed then.
@@ -660,7 +662,7 @@ impl Connection {
             client.details.subscriptions.iter().sum::<usize>(),
             self.subscriptions.len()
         );
-        assert!(self.purpose.is_some() || self.request.index.is_none());
+        assert!(self.purpose.is_some() || self.request.state.is_new());
     }
 
     /// Passes the error replies on to the statistics.

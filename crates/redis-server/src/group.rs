@@ -27,10 +27,12 @@ mod idle;
 mod lagging;
 mod leased;
 mod link;
+mod old_levels;
 mod ops;
 mod outcomes;
 mod presence;
 mod reads;
+mod routing;
 mod settings;
 mod sharding;
 mod slot;
@@ -55,6 +57,7 @@ use electrode_vr::{ReplicaId, SplitMix64, Time, View};
 use crate::by_id::ById;
 use crate::cluster::{Groups, Times};
 use crate::connection::Step;
+use crate::request::State;
 use crate::service::{Metric, Service, Settings};
 use chains::Chains;
 use crowd::Crowd;
@@ -507,7 +510,7 @@ impl RedisServer {
 
     fn release_held(&mut self) {
         for id in std::mem::take(&mut self.held) {
-            self.enqueue(id);
+            self.dispatch(id);
         }
     }
 
@@ -641,12 +644,14 @@ impl RedisServer {
         self.crowd
             .place(id, &mut slot.queued_for_room, rank, self.service.now);
         match step {
-            Step::Ask if slot.is_asking => {}
-            Step::Ask if slot.connection.request.index.is_some() => self.wake(id),
-            Step::Ask => {
-                self.note_uses(id);
-                self.enqueue(id);
-            }
+            Step::Ask => match slot.connection.request.state {
+                State::New => {
+                    self.note_uses(id);
+                    self.dispatch(id);
+                }
+                State::Indexed(_) => self.wake(id),
+                _ => {}
+            },
             Step::Flush => self.wake(id),
             Step::Follow | Step::Wait(_) | Step::Receive => {}
             Step::Close => {

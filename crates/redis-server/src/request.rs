@@ -78,6 +78,57 @@ pub(crate) enum Kind {
     },
 }
 
+/// Where a request is on its way. The server's queues hold only the numbers of connections.
+#[derive(Debug, Default)]
+pub(crate) enum State {
+    /// Its connection has it: it isn't routed yet, or it has commands left after an outcome.
+    #[default]
+    New,
+    /// It is routed again at the next poll.
+    Held,
+    /// It waits in a lane for its op.
+    Queued,
+    /// It is in an op whose result hasn't come.
+    InFlight,
+    /// Its reads wait for a read index or a lease, and for the store to reach that.
+    AwaitsIndex,
+    /// Its reads run at this index as soon as the client takes replies.
+    Indexed(ReadIndex),
+    /// Its first read is long, and waits for a worker thread or runs there.
+    OnWorker(ReadIndex),
+    /// A part of the server keeps it until an event, and then ends it or routes it again.
+    Parked,
+    /// It is a follower, and its outcome waits for those of the requests before it.
+    Ended(EarlyOutcome),
+}
+
+/// An [`Outcome`] that is kept.
+#[derive(Debug)]
+pub(crate) enum EarlyOutcome {
+    Executed { commands: u32, answers: Vec<u8> },
+    Aborted,
+    Failed { unknown: bool, problem: String },
+}
+
+impl State {
+    pub(crate) fn is_new(&self) -> bool {
+        matches!(self, State::New)
+    }
+
+    /// The read index that the reads have got, and this replica has reached.
+    pub(crate) fn index(&self) -> Option<ReadIndex> {
+        match self {
+            State::Indexed(index) | State::OnWorker(index) => Some(*index),
+            _ => None,
+        }
+    }
+
+    /// The state of commands that go on: at their read index if they have one, and otherwise by a new route.
+    pub(crate) fn resumed(index: Option<ReadIndex>) -> State {
+        index.map_or(State::New, State::Indexed)
+    }
+}
+
 bitflags::bitflags! {
     /// What is among a request's commands.
     #[derive(Clone, Copy, Debug, Default)]
@@ -131,8 +182,7 @@ pub(crate) struct Request {
     pub(crate) cached: Vec<Cached>,
     /// What all replicas are told with it.
     pub(crate) notice: Vec<Item>,
-    /// The read index that its reads have got, and this replica has reached.
-    pub(crate) index: Option<ReadIndex>,
+    pub(crate) state: State,
     /// When it was made.
     pub(crate) since: Time,
     /// When its first wait for its turn in a moving lane ended. Its timeout counts from then.
@@ -227,6 +277,11 @@ impl Request {
         self.level = self.level.max(level);
     }
 
+    /// The length of its commands and its watched keys.
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.list().bytes() + self.watched.list().bytes()
+    }
+
     /// Whether its unit has all of its commands.
     pub(crate) fn is_whole(&self) -> bool {
         self.later.list().is_empty()
@@ -252,7 +307,8 @@ impl Request {
             self.contents.set(Contents::WRITE, writes);
         } else if !self.later.list().is_empty() {
             self.commands = std::mem::take(&mut self.later);
-            (self.contents, self.index) = (self.contents | Contents::WRITE, None);
+            self.contents |= Contents::WRITE;
+            self.state = State::New;
         }
     }
 

@@ -13,7 +13,7 @@ use electrode_vr::Time;
 
 use super::here::subcommand;
 use super::login::NO_LOGIN;
-use super::{Connection, Purpose, Route};
+use super::{Connection, Handling, Purpose};
 use crate::clients::Order;
 use crate::request::{Outcome, Request};
 use crate::service::Service;
@@ -107,7 +107,7 @@ impl Connection {
         &self,
         service: &Service,
         words: &[&[u8]],
-        route: &Result<(&'static Command, Place, Route), String>,
+        handling: &Result<(&'static Command, Place, Handling), String>,
     ) -> bool {
         if self.refreshed.is_some() || self.client.is_sentinel {
             return false;
@@ -116,7 +116,7 @@ impl Connection {
             let sub = subcommand(command, words).ok().flatten();
             sub.unwrap_or(command).flags.contains(Flags::ADMIN)
         };
-        match route {
+        match handling {
             // Its ops name no user, and a primary that was replaced would forward them.
             Ok((command, Place::Here(Here::Cluster), _)) => is_admin(command),
             _ if !service.doubts_users() => false,

@@ -13,9 +13,9 @@ use electrode_store::pipeline::{MAX_COMMANDS, MAX_PIPELINE_BYTES};
 use electrode_vr::rules::{Rule, kept};
 
 use super::acl::allows_all;
-use super::{BATCH_BYTES, Connection, FULL, Purpose, Route};
+use super::{BATCH_BYTES, Connection, FULL, Handling, Purpose};
 use crate::protocol::parser::Found;
-use crate::request::{Outcome, Request};
+use crate::request::{EarlyOutcome, Outcome, Request, State};
 use crate::room::Lease;
 use crate::service::Service;
 
@@ -41,7 +41,7 @@ pub(crate) struct Chain {
     index: Option<ReadIndex>,
     /// No follower from this ticket on writes.
     reads_from: u64,
-    /// How many followers aren't [`State::Unsent`], and how many may be. It shrinks when they are skipped.
+    /// How many followers aren't [`State::New`], and how many may be. It shrinks when they are skipped.
     sent: usize,
     window: usize,
     /// The replies that come before the followers' own, such as QUEUED.
@@ -64,21 +64,6 @@ struct Follower {
     /// So many bytes of [`Chain::replies`] come before its own.
     replies: usize,
     bytes: usize,
-    state: State,
-}
-
-#[derive(Debug)]
-enum State {
-    /// It wasn't sent, or the group has executed nothing of it.
-    Unsent,
-    InFlight,
-    /// The others are as in [`Outcome`].
-    Executed(u32, Vec<u8>),
-    Aborted,
-    Failed {
-        unknown: bool,
-        problem: String,
-    },
 }
 
 impl Default for Chain {
@@ -149,7 +134,7 @@ impl Chain {
     /// That follower was sent.
     pub(crate) fn on_sent(&mut self, ticket: u64) {
         let at = self.position(ticket).expect("it was due");
-        self.followers[at].state = State::InFlight;
+        self.followers[at].request.state = State::InFlight;
         (self.next, self.sent) = (Some(ticket + 1), self.sent + 1);
     }
 
@@ -161,13 +146,11 @@ impl Chain {
             self.reads_from = self.end() + 1;
         }
         (self.bytes, self.is_expected) = (self.bytes + bytes, true);
-        let state = State::Unsent;
         self.followers.push_back(Follower {
             request,
             purpose,
             replies: replies.len(),
             bytes,
-            state,
         });
     }
 
@@ -176,8 +159,8 @@ impl Chain {
         let follower = self.followers.pop_front().expect("it has one");
         output.extend(self.replies.drain(..follower.replies));
         (self.first, self.bytes) = (self.first + 1, self.bytes - follower.bytes);
-        match follower.state {
-            State::Unsent => self.close(),
+        match follower.request.state {
+            State::New => self.close(),
             _ => (self.sent, self.window) = (self.sent - 1, FOLLOWERS.min(self.window + 1)),
         }
         if self.followers.is_empty() {
@@ -190,7 +173,7 @@ impl Chain {
 
     /// Whether a user may run the followers that may yet have to be sent.
     pub(super) fn is_allowed(&self, user: &User) -> bool {
-        let is_open = |it: &&Follower| matches!(it.state, State::Unsent | State::InFlight);
+        let is_open = |follower: &&Follower| !matches!(follower.request.state, State::Ended(_));
         (self.followers.iter().filter(is_open)).all(|it| allows_all(user, &it.request))
     }
 
@@ -202,7 +185,7 @@ impl Chain {
     }
 
     pub(crate) fn assert_invariants(&self) {
-        let is_sent = |follower: &&Follower| !matches!(follower.state, State::Unsent);
+        let is_sent = |follower: &&Follower| !follower.request.state.is_new();
         assert_eq!(self.followers.iter().filter(is_sent).count(), self.sent);
         assert_eq!(
             self.followers.iter().map(|it| it.bytes).sum::<usize>(),
@@ -220,11 +203,11 @@ impl Chain {
 
 /// Whether a command may be taken before the replies to earlier ones. It must not read or change the connection's
 /// state, but for its transaction.
-pub(super) fn may_follow(place: Place, route: Route) -> bool {
-    match route {
-        Route::Batch | Route::Queue(_) => place == Place::Store,
-        Route::Here => matches!(place, Place::Here(Here::Multi | Here::Exec)),
-        Route::Block => false,
+pub(super) fn may_follow(place: Place, handling: Handling) -> bool {
+    match handling {
+        Handling::Batch | Handling::Queue(_) => place == Place::Store,
+        Handling::Here => matches!(place, Place::Here(Here::Multi | Here::Exec)),
+        Handling::Block => false,
     }
 }
 
@@ -260,7 +243,7 @@ impl Connection {
         let unsent = chain
             .followers
             .iter()
-            .take_while(|it| !matches!(it.state, State::Unsent));
+            .take_while(|follower| !follower.request.state.is_new());
         chain.next = Some(chain.first + unsent.count() as u64);
         true
     }
@@ -374,22 +357,23 @@ impl Connection {
         else {
             return;
         };
-        follower.state = match outcome {
+        follower.request.state = match outcome {
             Some(Outcome::Executed { commands, answers }) => {
-                State::Executed(commands, answers.to_vec())
+                let answers = answers.to_vec();
+                State::Ended(EarlyOutcome::Executed { commands, answers })
             }
-            Some(Outcome::Aborted) => State::Aborted,
+            Some(Outcome::Aborted) => State::Ended(EarlyOutcome::Aborted),
             Some(Outcome::Failed {
                 unknown, problem, ..
             }) => {
                 let problem = problem.to_owned();
-                State::Failed { unknown, problem }
+                State::Ended(EarlyOutcome::Failed { unknown, problem })
             }
             Some(Outcome::String(_)) => unreachable!("a follower goes through the log"),
             Some(Outcome::Refused(_)) | None => {
                 (chain.next, chain.sent, chain.window) =
                     (None, chain.sent - 1, chain.window.div_ceil(2));
-                State::Unsent
+                State::New
             }
         };
         self.take_followers(service);
@@ -403,7 +387,9 @@ impl Connection {
     }
 
     fn finish(&mut self, service: &mut Service, outcome: Outcome<'_>) {
-        (self.chain.index, self.has_new_replies) = (self.request.index, true);
+        self.chain.index = self.request.state.index();
+        self.request.state = State::resumed(self.chain.index);
+        self.has_new_replies = true;
         self.end_request(service, outcome);
     }
 
@@ -415,18 +401,26 @@ impl Connection {
         }
     }
 
-    /// Makes the first follower the request. Returns its state.
-    fn begin_follower(&mut self, service: &mut Service) -> State {
+    /// Makes the first follower the request. Returns its outcome, if that came early.
+    fn begin_follower(&mut self, service: &mut Service) -> Option<EarlyOutcome> {
         let follower = self.chain.pop(&mut self.output);
         self.replace_request(service, follower.request);
         self.purpose = Some(follower.purpose);
-        follower.state
+        match mem::take(&mut self.request.state) {
+            State::Ended(outcome) => Some(outcome),
+            _ => None,
+        }
     }
 
     #[inline(never)]
     fn end_followers(&mut self, service: &mut Service) {
         while self.purpose.is_none() && self.rest.is_none() {
-            match self.chain.followers.front().map(|first| &first.state) {
+            match self
+                .chain
+                .followers
+                .front()
+                .map(|first| &first.request.state)
+            {
                 None if self.closes => return,
                 None => return self.output.extend(mem::take(&mut self.chain.output)),
                 Some(State::InFlight) => return,
@@ -435,15 +429,15 @@ impl Connection {
             let is_covered =
                 self.chain.first < self.chain.covered || !kept(Rule::IndexCoversFollower);
             match self.begin_follower(service) {
-                State::Executed(commands, answers) => self.finish(
+                Some(EarlyOutcome::Executed { commands, answers }) => self.finish(
                     service,
                     Outcome::Executed {
                         commands,
                         answers: &answers,
                     },
                 ),
-                State::Aborted => self.finish(service, Outcome::Aborted),
-                State::Failed { unknown, problem } => {
+                Some(EarlyOutcome::Aborted) => self.finish(service, Outcome::Aborted),
+                Some(EarlyOutcome::Failed { unknown, problem }) => {
                     let (sent, problem) = (self.request.unanswered(), &*problem);
                     self.finish(
                         service,
@@ -454,16 +448,16 @@ impl Connection {
                         },
                     );
                 }
-                State::Unsent | State::InFlight if self.closes => {
+                None if self.closes => {
                     self.finish(
                         service,
                         Outcome::unsent("a command before it has no answer: it was not executed"),
                     );
                 }
-                State::Unsent | State::InFlight => {
+                None => {
                     let is_known = Some(self.request.level) <= service.level;
                     let shares_index = is_covered && is_known && !self.request.writes();
-                    self.request.index = self.chain.index.filter(|_| shares_index);
+                    self.request.state = State::resumed(self.chain.index.filter(|_| shares_index));
                     (self.request.since, self.request.first_turn) = (service.now, None);
                 }
             }

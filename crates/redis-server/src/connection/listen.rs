@@ -120,7 +120,7 @@ impl Connection {
             let joins = found == Ok(Found::Command)
                 && words.len() > 1
                 && self
-                    .route(service, &words)
+                    .classify(service, &words)
                     .is_ok_and(|(next, ..)| next.name == command.name);
             if !joins {
                 self.held = Some(found).filter(|found| *found != Ok(Found::Nothing));

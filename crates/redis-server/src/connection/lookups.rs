@@ -71,7 +71,7 @@ impl Connection {
                     count(db, key, !matches!(first, Answer::Null));
                 }
                 ([name, keys @ ..], Some(Answer::Array(_)))
-                    if request.index.is_none() && name.eq_ignore_ascii_case(b"mget") =>
+                    if request.state.index().is_none() && name.eq_ignore_ascii_case(b"mget") =>
                 {
                     for (key, value) in keys.iter().zip(answer.into_iter().flatten().skip(1)) {
                         let is_shown = !matches!(value, Answer::Null);
@@ -79,7 +79,7 @@ impl Connection {
                     }
                 }
                 ([name, keys @ ..], Some(Answer::Integer(found)))
-                    if request.index.is_none() && !publishes && counts_keys(name) =>
+                    if request.state.index().is_none() && !publishes && counts_keys(name) =>
                 {
                     for (key, at) in keys.iter().zip(0..) {
                         count(db, key, at < found);
@@ -88,8 +88,9 @@ impl Connection {
                 _ => {
                     let read = find(words[0]).filter(|it| it.flags.contains(Flags::READONLY));
                     let keys = read.map(|it| it.keys(&words)).unwrap_or_default();
-                    let is_shown =
-                        request.index.is_none() && keys.len() == 1 && answer.is_some_and(has_data);
+                    let is_shown = request.state.index().is_none()
+                        && keys.len() == 1
+                        && answer.is_some_and(has_data);
                     for key in keys {
                         count(db, key, is_shown || store.describe(db, key).is_some());
                     }

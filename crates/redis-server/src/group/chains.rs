@@ -3,12 +3,11 @@
 use std::collections::VecDeque;
 
 use electrode_store::batch::{Chain, Unit};
-use electrode_store::level;
 use electrode_vr::Time;
 
-use super::RedisServer;
 use super::writes::{Op, Sent};
-use crate::request::Outcome;
+use super::{RedisServer, old_levels};
+use crate::request::{Outcome, State};
 
 /// The chains of all connections.
 #[derive(Debug, Default)]
@@ -54,7 +53,7 @@ impl RedisServer {
     /// The chain that a connection's request begins, if followers are to be expected.
     pub(super) fn begin_chain(&mut self, id: u64) -> Option<Chain> {
         let slot = self.slots.get_mut(&id)?;
-        if self.standing.level < level::CHAINS || !slot.connection.begin_chain() {
+        if !old_levels::has_chains(self.standing.level) || !slot.connection.begin_chain() {
             return None;
         }
         let chains = &mut self.chains;
@@ -158,6 +157,10 @@ impl RedisServer {
             );
             assert_eq!(slot.membership.is_due, self.chains.due.contains(id));
             assert_eq!(slot.is_ready, self.ready.contains(id));
+            let state = &slot.connection.request.state;
+            let is_queued = self.lanes.iter().any(|lane| lane.contains(id));
+            assert_eq!(matches!(state, State::Queued), is_queued, "{state:?}");
+            assert_eq!(matches!(state, State::Held), self.held.contains(id));
             numbers.extend(slot.membership.number);
         }
         numbers.sort_unstable();

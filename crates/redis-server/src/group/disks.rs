@@ -11,7 +11,7 @@ use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
 
 use super::ops::Context;
 use super::{MS, RedisServer};
-use crate::request::Outcome;
+use crate::request::{Outcome, Request};
 use crate::service::Service;
 
 /// The pause between two reports, in nanoseconds.
@@ -73,30 +73,31 @@ impl DiskReports {
     }
 }
 
+/// The position of the request's first command that the store would refuse while the disks are full.
+pub(super) fn first_refused(request: &Request) -> Option<usize> {
+    let is_for_clients = !request.marks.contains(Marks::ADMIN) && request.notice.is_empty();
+    if !request.writes() || !is_for_clients {
+        return None;
+    }
+    request.growth().position(|grows| grows)
+}
+
 impl RedisServer {
-    /// Refuses the first commands of a connection's request if the store would for lack of disk space. Otherwise
-    /// it cuts the request before the first such command. True: the request has its outcome.
-    pub(super) fn refuse_for_disks(&mut self, id: u64) -> bool {
-        // A replica that is behind refuses too, though there may be room again: its values would use up the margin.
-        if self.standing.view.is_none() || !kept(Rule::RefusalTakesNoRoom) {
-            return false;
-        }
-        let Some(slot) = self.slots.get_mut(&id) else {
-            return false;
-        };
+    /// Whether commands that grow the store are refused here. A replica that is behind refuses too, though there may be
+    /// room again: its values would use up the margin.
+    pub(super) fn are_disks_full(&self) -> bool {
+        self.service.machine.store().is_disk_full()
+            && self.standing.view.is_some()
+            && kept(Rule::RefusalTakesNoRoom)
+    }
+
+    /// Refuses a connection's transaction, or its commands from the `first` on that grow the store. If others come
+    /// before those, it cuts the request there instead. True: the request has its outcome.
+    pub(super) fn refuse_for_disks(&mut self, id: u64, first: usize) -> bool {
+        let slot = self.slots.get_mut(&id).expect("it has a request");
         let request = &mut slot.connection.request;
-        let refusal = self
-            .service
-            .machine
-            .store()
-            .disk_refusal(request.is_transaction());
-        let is_for_clients = !request.marks.contains(Marks::ADMIN) && request.notice.is_empty();
-        let Some(error) = refusal.filter(|_| is_for_clients) else {
-            return false;
-        };
-        let Some(first) = request.growth().position(|grows| grows) else {
-            return false;
-        };
+        let refusal = (self.service.machine.store()).disk_refusal(request.is_transaction());
+        let error = refusal.expect("the disks are full");
         if request.is_transaction() {
             self.end(id, Outcome::Refused(error));
             return true;

@@ -12,7 +12,7 @@ use electrode_vr::{Time, View};
 
 use super::RedisServer;
 use super::ops::Context;
-use crate::request::{Kind, Outcome, UNCONFIRMED};
+use crate::request::{Kind, Outcome, State, UNCONFIRMED};
 use crate::service::Service;
 
 /// These times are so many twentieths of a command's timeout, which is 5 s by default: between two
@@ -174,8 +174,18 @@ impl RedisServer {
         self.freshness.has_recent_users(&self.service)
     }
 
+    /// The same for a connection's request. A change of the users also waits for the replicas' reports of their files.
+    pub(super) fn users_allow(&mut self, since: Time, changes_users: bool) -> bool {
+        // If the reports don't come, the primary says what to do.
+        let lacks_reports = changes_users
+            && self.now() < since.plus(self.timeout() / 2)
+            && !self.are_users_reported();
+        self.may_forward(since) && !lacks_reports
+    }
+
     /// Lets a connection's request go on when this replica has the settings as of now, or can't get them.
     pub(super) fn await_settings(&mut self, id: u64) {
+        self.set_state(id, State::Parked);
         self.freshness.waiting.push((id, self.now()));
         self.service.want_probe(self.now());
     }
@@ -249,7 +259,7 @@ impl RedisServer {
                     .map(|slot| &slot.connection.request.kind)
                 {
                     Some(Kind::Settings) => self.end(id, Outcome::DONE),
-                    _ => self.enqueue(id),
+                    _ => self.dispatch(id),
                 }
             }
         }

@@ -6,6 +6,7 @@ use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
 use super::{MS, RedisServer};
+use crate::request::{Recency, State};
 
 /// An estimate of the group's elapsed clock, which decides whether a key has expired. The store has only
 /// the time of the last op.
@@ -32,31 +33,26 @@ impl GroupClock {
 }
 
 impl RedisServer {
-    /// Lets a connection's reads go on at once, if it allows that. False: they need a read index.
-    pub(super) fn read_lagging(&mut self, id: u64) -> bool {
-        let (now, service) = (self.now(), &self.service);
-        let Some(slot) = self.slots.get_mut(&id) else {
-            return false;
-        };
-        let recency = slot.connection.recency;
+    /// Whether a connection's reads may go on without a read index.
+    pub(super) fn may_read_lagging(&self, recency: Recency) -> bool {
+        let lacks_own_write = recency.is_ahead && kept(Rule::LaggingReadSeesOwnWrite);
         // READONLY permits lag, and doesn't ask for it. Cluster clients send it by themselves.
-        if !recency.allows_lag
-            || service.machine.has_backup_leases()
-            || (recency.is_ahead && kept(Rule::LaggingReadSeesOwnWrite))
-            || self.standing.is_catching_up
-            || service.is_out_of_service()
-            || service.machine.store().changes() < recency.changes
-        {
-            return false;
-        }
-        let Some(elapsed) = self.clock.read(now) else {
-            return false;
-        };
-        slot.connection.request.index = Some(service.machine.store().read_index(elapsed));
-        slot.is_asking = false;
+        recency.allows_lag
+            && !self.service.machine.has_backup_leases()
+            && !lacks_own_write
+            && !self.standing.is_catching_up
+            && !self.service.is_out_of_service()
+            && self.service.machine.store().changes() >= recency.changes
+            && self.clock.known.is_some()
+    }
+
+    /// Lets such reads go on.
+    pub(super) fn read_lagging(&mut self, id: u64) {
+        let elapsed = self.clock.read(self.now()).expect("the clock is known");
+        let index = self.service.machine.store().read_index(elapsed);
+        self.set_state(id, State::Indexed(index));
         // Probes correct the clock.
         self.freshness.is_relied_on = true;
         self.wake(id);
-        true
     }
 }

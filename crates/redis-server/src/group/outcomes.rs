@@ -3,7 +3,6 @@
 use electrode_client::RequestError;
 use electrode_driver::Local;
 use electrode_store::batch::{self, LOCAL_RESULT, Results};
-use electrode_store::pipeline::PipelineResult;
 
 use super::writes::{Flight, Sent};
 use super::{RedisServer, Transport};
@@ -19,7 +18,6 @@ impl RedisServer {
             return;
         }
         if let Some(slot) = self.slots.get_mut(&id) {
-            slot.is_asking = false;
             slot.connection.on_outcome(&mut self.service, outcome);
             self.wake(id);
         }
@@ -131,7 +129,7 @@ impl RedisServer {
                 (Sent::Ended, _) | (Sent::Notice, Some(_)) => {}
                 (Sent::Notice, None) => self.service.hub.announce_all(),
                 (Sent::Barrier(id), Some(batch::Outcome::Skipped)) => self.on_outdated_user(id),
-                (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.enqueue(id),
+                (Sent::Barrier(id), _) | (Sent::Request { id, .. }, None) => self.dispatch(id),
                 (Sent::Request { id, .. }, Some(outcome)) => self.on_unit(id, outcome),
                 (Sent::Follower { id, ticket, .. }, outcome) => {
                     let outcome = outcome.and_then(|outcome| match outcome {
@@ -168,27 +166,9 @@ impl RedisServer {
                 if let Some(slot) = self.slots.get_mut(&id) {
                     slot.connection.request.on_long();
                 }
-                self.enqueue(id);
+                self.dispatch(id);
             }
         }
-    }
-
-    fn on_pipeline(&mut self, flight: &Flight, result: &[u8]) {
-        let [Sent::Request { id, .. }] = flight.units[..] else {
-            return;
-        };
-        let outcome = match PipelineResult::decode(result) {
-            Ok(PipelineResult::Executed { commands, answers }) => Outcome::Executed {
-                commands,
-                answers: answers.as_bytes(),
-            },
-            Ok(PipelineResult::Aborted) => Outcome::Aborted,
-            Ok(PipelineResult::Refused(error)) => Outcome::Refused(error),
-            Ok(PipelineResult::Overdue) | Err(_) => {
-                Outcome::Refused("ERR the group doesn't run the store: start it with --app kv")
-            }
-        };
-        self.end(id, outcome);
     }
 
     fn fail(&mut self, flight: &Flight, unknown: bool, problem: &str) {
@@ -266,7 +246,7 @@ impl RedisServer {
             for unit in flight.units.iter_mut().filter(|_| flight.is_answered) {
                 if let Sent::Barrier(id) = *unit {
                     *unit = Sent::Ended;
-                    self.enqueue(id);
+                    self.dispatch(id);
                 }
             }
             self.keep_if_awaited(seed, flight);

@@ -14,7 +14,7 @@ use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{ReadCounts, Time};
 
 use super::{MS, RedisServer};
-use crate::request::Outcome;
+use crate::request::{Outcome, State};
 use electrode_redis_machine::Job;
 
 /// Most read indexes under way.
@@ -228,7 +228,7 @@ impl RedisServer {
             let Some(slot) = self.slots.get_mut(id) else {
                 continue;
             };
-            (slot.connection.request.index, slot.is_asking) = (Some(index), false);
+            slot.connection.request.state = State::Indexed(index);
             match is_current {
                 true => slot.connection.recency.is_ahead = false,
                 false => slot.connection.chain.share_no_index(),
@@ -250,9 +250,13 @@ impl RedisServer {
 
     /// The same for one request. Returns its number of commands.
     fn read_next(&mut self, id: u64) -> Option<usize> {
-        let slot = self.slots.get_mut(&id);
-        let slot = slot.filter(|slot| !slot.is_asking && slot.connection.takes_answers())?;
-        let index = slot.connection.request.index?;
+        let slot = self.slots.get_mut(&id)?;
+        let State::Indexed(index) = slot.connection.request.state else {
+            return None;
+        };
+        if !slot.connection.takes_answers() {
+            return None;
+        }
         let slot = match slot.connection.request.needs_check {
             true => self.check_again(id).then(|| self.slots.get_mut(&id))??,
             false => slot,
@@ -291,7 +295,14 @@ impl RedisServer {
         self.reads.buffer = buffer;
         if is_whole
             && self.evictor.is_some()
-            && self.slots.get(&id)?.connection.request.index.is_some()
+            && self
+                .slots
+                .get(&id)?
+                .connection
+                .request
+                .state
+                .index()
+                .is_some()
         {
             self.note_uses(id);
         }
@@ -325,10 +336,11 @@ impl RedisServer {
                 self.read_through_log(id)
             }
             batch::Outcome::Long => {
-                self.slots
-                    .get_mut(&id)
-                    .into_iter()
-                    .for_each(|slot| slot.is_asking = true);
+                if let Some(slot) = self.slots.get_mut(&id)
+                    && let State::Indexed(index) = slot.connection.request.state
+                {
+                    slot.connection.request.state = State::OnWorker(index);
+                }
                 self.reads.long.push_back(id);
             }
         }
@@ -342,7 +354,7 @@ impl RedisServer {
             return;
         }
         let request = &self.slots[&id].connection.request;
-        let (index, seed) = (request.index.unwrap_or_default(), self.ops.seed());
+        let (index, seed) = (request.state.index().unwrap_or_default(), self.ops.seed());
         let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
         request.unit(&[]).write(&mut bytes);
         let mut stopwatch = self.timings.of_reads.clone();
@@ -365,10 +377,8 @@ impl RedisServer {
     pub(super) fn read_through_log(&mut self, id: u64) {
         self.reads.counts.others += self.take_leased_reads(id);
         if let Some(slot) = self.slots.get_mut(&id) {
-            let request = &mut slot.connection.request;
-            request.index = None;
-            request.need_log();
-            self.enqueue(id);
+            slot.connection.request.need_log();
+            self.dispatch(id);
         }
     }
 }

@@ -12,7 +12,7 @@ use super::changes::Origin;
 use super::{RedisServer, Transport};
 use crate::clients::Order;
 use crate::cluster::{Calls, Change, Coordinator, Ticket, Times, To, Turn, is_read};
-use crate::request::Outcome;
+use crate::request::{Outcome, State};
 use crate::service::{NOT_JOINED, Service};
 
 #[derive(Debug)]
@@ -172,7 +172,7 @@ impl RedisServer {
         {
             std::mem::take(&mut self.sharding.paused)
                 .into_iter()
-                .for_each(|id| self.enqueue(id));
+                .for_each(|id| self.dispatch(id));
         }
     }
 
@@ -238,7 +238,7 @@ impl RedisServer {
         let error = match (Moved::parse(error), self.slots.get_mut(&id)) {
             (Some(moved), _) => self.service.redirect(moved),
             (None, Some(slot)) if error == PAUSED && !is_late => {
-                (slot.is_asking, slot.connection.request.index) = (true, None);
+                slot.connection.request.state = State::Parked;
                 let later = self.now().plus(Times(self.timeout()).retry());
                 self.sharding.resume_at.get_or_insert(later);
                 self.sharding.paused.push(id);

@@ -40,9 +40,7 @@ pub(super) struct Slot {
     pub(super) is_ready: bool,
     /// Whether its last step has left it waiting for its client.
     pub(super) awaits_command: bool,
-    /// Whether the server has taken its request.
-    pub(super) is_asking: bool,
-    /// The commands of that request that a lease has admitted, until they are counted.
+    /// The commands of its request that a lease has admitted, until they are counted.
     pub(super) leased_reads: u64,
     pub(super) membership: Membership,
     pub(super) queued_for_room: Option<Waiter>,
@@ -103,7 +101,6 @@ impl Slot {
             connection,
             is_ready: false,
             awaits_command: false,
-            is_asking: false,
             leased_reads: 0,
             membership: Membership::default(),
             queued_for_room: None,
@@ -126,7 +123,8 @@ impl Slot {
 
     /// Since when it has had nothing to do; `None`: it has something.
     pub(super) fn idle_since(&self) -> Option<Time> {
-        (self.awaits_command && !self.is_ready && !self.is_asking).then_some(self.moved)
+        (self.awaits_command && !self.is_ready && self.connection.request.state.is_new())
+            .then_some(self.moved)
     }
 
     /// Whether a blocked client may still get an element.

@@ -6,16 +6,15 @@ use electrode_store::batch::{self, Chain, Header, Marks, Unit, Words};
 use electrode_store::command::{Flags, Group};
 use electrode_store::commands::find;
 use electrode_store::level;
-use electrode_store::pipeline::{Asker, MAX_PIPELINE_BYTES, Pipeline};
 use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
-use super::{MANY_CLIENTS, MS, RedisServer};
+use super::{MANY_CLIENTS, MS, RedisServer, disks, old_levels};
 use crate::connection::LONG_COMMAND;
 use crate::op_size::OpSize;
 use crate::pubsub::{AT_ONCE, Item, Notice};
-use crate::request::{self, Contents, Outcome, Request};
+use crate::request::{Outcome, Request, State};
 
 /// Requests are put together up to this size, in bytes: the kernel programs still take such an op, in
 /// slices.
@@ -57,13 +56,12 @@ impl Lane {
     const ALL: [Lane; Lane::COUNT] = [Lane::Plain, Lane::AtPrimary, Lane::Alone];
 
     /// Most ops under way. All lanes together stay below the session's window.
-    fn window(self, has_batches: bool) -> usize {
+    fn window(self) -> usize {
         match self {
             Lane::Plain => 8,
             // The primary applies those before it again for each one.
             Lane::AtPrimary => 4,
-            Lane::Alone if has_batches => 4,
-            Lane::Alone => 32,
+            Lane::Alone => 4,
         }
     }
 }
@@ -184,103 +182,6 @@ impl Op {
 }
 
 impl RedisServer {
-    /// Takes a connection's request.
-    pub(super) fn enqueue(&mut self, id: u64) {
-        let (standing, is_late) = (self.standing, self.is_late(id));
-        let Some(slot) = self.slots.get_mut(&id) else {
-            return;
-        };
-        slot.is_asking = true;
-        slot.connection.chain.on_asked();
-        let request = &mut slot.connection.request;
-        match &request.kind {
-            request::Kind::Cluster { op, awaits_end } => {
-                return self
-                    .sharding
-                    .send_command(&self.service, id, op, *awaits_end);
-            }
-            request::Kind::Wait { backups, until } => {
-                return self.waits.push(id, *backups, self.service.now, *until);
-            }
-            &request::Kind::Sync { until } => return self.await_disks(id, until),
-            request::Kind::Settings => return self.await_settings(id),
-            _ => {}
-        }
-        if standing.level < request.deterministic_from {
-            // The log then has the primary's reply, and no other replica computes one.
-            request.marks |= Marks::AT_PRIMARY;
-        }
-        let bytes = request.commands.list().bytes() + request.watched.list().bytes();
-        if bytes > MAX_PIPELINE_BYTES - 256 {
-            request.need_level(level::BATCHES);
-        }
-        if request.marks.contains(Marks::ADMIN) {
-            request.need_level(level::SETTINGS);
-        }
-        let is_normal = standing.view.is_some();
-        // A replica that isn't normal may not know the group's level yet.
-        let waits = !is_normal
-            && (request.is_barrier() || (request.is_transaction() && !standing.has_batches()));
-        if waits || request.level > standing.level.max(level::STREAMS) {
-            let problem = match (is_normal, request.level) {
-                (false, _) => "this replica isn't ready: ask another",
-                (_, level::CHAINS..) => {
-                    "the command needs every replica to run 0.4.0 or later: finish the upgrade"
-                }
-                (_, level::SETTINGS) => {
-                    "the command needs every replica to run 0.3.0 or later: finish the upgrade"
-                }
-                _ => "the command needs every replica to run 0.2.0 or later: finish the upgrade",
-            };
-            return match is_late {
-                true => self.end(id, Outcome::unsent(problem)),
-                false => self.held.push(id),
-            };
-        }
-        if is_normal && request.reads_by_scripts() && self.service.machine.has_backup_leases() {
-            return self.reads.push(id);
-        }
-        if request.writes() && self.refuse_for_disks(id) {
-            return;
-        }
-        let request = &self.slots[&id].connection.request;
-        let (marks, is_barrier, since) = (request.marks, request.is_barrier(), request.since);
-        let (only_reads, changes_users) = (
-            request.is_local(),
-            request.contents.contains(Contents::CHANGE_OF_USERS),
-        );
-        if only_reads && standing.has_batches() && self.read_lagging(id) {
-            return;
-        }
-        let lane = match marks {
-            _ if !standing.has_batches() && is_barrier => {
-                return self.end(id, Outcome::DONE);
-            }
-            _ if !standing.has_batches() => Lane::Alone,
-            _ if only_reads && is_normal => return self.reads.push(id),
-            marks if marks.contains(Marks::LONG) || bytes > MAX_PIPELINE_BYTES / 2 => Lane::Alone,
-            marks if marks.contains(Marks::AT_PRIMARY) => Lane::AtPrimary,
-            _ => Lane::Plain,
-        };
-        if let Some(slot) = self.slots.get_mut(&id) {
-            slot.connection.recency.is_ahead = true;
-        }
-        // If the reports don't come, the primary says what to do.
-        let waited = since.plus(self.service.settings.timeout_ns() / 2) <= self.service.now;
-        let lacks_reports = changes_users && !waited && !self.are_users_reported();
-        match (self.may_forward(since) && !lacks_reports, is_late) {
-            (true, _) => self.lanes[lane as usize].push_back(id),
-            (false, false) => self.held.push(id),
-            (false, true) => self.end(id, Outcome::unsent(request::UNCONFIRMED)),
-        }
-    }
-
-    pub(super) fn is_late(&self, id: u64) -> bool {
-        let request = self.slots.get(&id).map(|slot| &slot.connection.request);
-        let since = request.map(|request| request.first_turn.unwrap_or(request.since));
-        since.is_some_and(|since| since.plus(self.timeout()) <= self.now())
-    }
-
     /// Sends ops while there are requests, and room and time for them.
     pub(super) fn send_writes(&mut self, clock: &mut dyn FnMut() -> Time) {
         let until = self.now().plus(SENDING);
@@ -295,8 +196,7 @@ impl RedisServer {
             hub.list_more();
         }
         if !self.standing.has_batches() {
-            // Other servers ask for everything when they hear of this one.
-            self.service.hub.peers.outbox.clear();
+            return self.send_pipelines(clock, until);
         }
         for lane in Lane::ALL {
             let has_work = |server: &RedisServer| {
@@ -305,16 +205,29 @@ impl RedisServer {
                 !server.lanes[lane as usize].is_empty() || (lane == Lane::Plain && has_more())
             };
             while has_work(self) && self.has_room(lane) {
-                match self.standing.has_batches() {
-                    true => self.send_batch(lane),
-                    false => self.send_pipeline(),
-                }
-                if self.lanes[lane as usize].len() > MANY_CLIENTS && clock() >= until {
-                    self.has_unsent = true;
+                self.send_batch(lane);
+                if self.must_pause(lane, clock, until) {
                     break;
                 }
             }
         }
+    }
+
+    /// Whether the rest of a long lane has to wait for the next poll, which is then due at once.
+    pub(super) fn must_pause(
+        &mut self,
+        lane: Lane,
+        clock: &mut dyn FnMut() -> Time,
+        until: Time,
+    ) -> bool {
+        let must_pause = self.lanes[lane as usize].len() > MANY_CLIENTS && clock() >= until;
+        self.has_unsent |= must_pause;
+        must_pause
+    }
+
+    /// Whether this backup needs some of the link to catch up.
+    pub(super) fn spares_link(&self) -> bool {
+        self.standing.is_catching_up && self.ops.have_filled_link(&self.service)
     }
 
     fn is_link_slow(&self) -> bool {
@@ -323,11 +236,7 @@ impl RedisServer {
 
     /// Whether one more op may be under way.
     fn has_room(&self, lane: Lane) -> bool {
-        // A backup needs some of the link to catch up.
-        if self.standing.is_catching_up && self.ops.have_filled_link(&self.service) {
-            return false;
-        }
-        let (has_batches, flights) = (self.standing.has_batches(), &self.ops.flights);
+        let flights = &self.ops.flights;
         let fills_link = || {
             let unanswered = flights.iter().filter(|(_, it)| !it.is_answered);
             let bytes: usize = unanswered.clone().map(|(_, it)| it.bytes).sum();
@@ -338,11 +247,12 @@ impl RedisServer {
                 // The store would hold the parts of many ops.
                 && unanswered.clone().all(|(_, it)| it.parts.is_empty())
         };
-        self.under_way(lane) < lane.window(has_batches)
-            || has_batches && lane != Lane::AtPrimary && self.is_link_slow() && fills_link()
+        !self.spares_link()
+            && (self.under_way(lane) < lane.window()
+                || lane != Lane::AtPrimary && self.is_link_slow() && fills_link())
     }
 
-    fn under_way(&self, lane: Lane) -> usize {
+    pub(super) fn under_way(&self, lane: Lane) -> usize {
         let flights = self.ops.flights.iter().map(|(_, flight)| flight);
         flights
             .filter(|flight| flight.lane == lane && !flight.is_answered)
@@ -352,7 +262,8 @@ impl RedisServer {
     }
 
     /// The next request of a lane that is still wanted. It looks only at the first ones, since all may have timed out together.
-    fn next_of(&mut self, lane: Lane) -> Option<u64> {
+    /// With `is_long`, requests wait for each other without a timeout.
+    pub(super) fn next_of(&mut self, lane: Lane, is_long: bool) -> Option<u64> {
         for _ in 0..MANY_CLIENTS {
             let id = self.lanes[lane as usize].pop_front()?;
             let Some(slot) = self.slots.get_mut(&id) else {
@@ -361,22 +272,25 @@ impl RedisServer {
             let is_gone = slot.connection.is_killed(&self.service)
                 || (slot.connection.is_waiting() && !slot.is_there());
             // No request is refused for its wait while the lanes move, unless its client has given up.
-            // Long requests always wait for each other.
-            let may_wait = (slot.is_there() && self.ops.are_answered(&self.service))
-                || (lane == Lane::Alone && self.standing.has_batches());
+            let may_wait = is_long || (slot.is_there() && self.ops.are_answered(&self.service));
             let request = &mut slot.connection.request;
             if may_wait {
                 request.first_turn.get_or_insert(self.service.now);
             }
-            let (needs_check, writes) = (request.needs_check, request.writes());
+            request.state = State::InFlight;
             // Its user's rules may have changed while it waited, and the disks may have filled.
+            if !is_gone && request.needs_check && !self.check_again(id) {
+                continue;
+            }
             if !is_gone
-                && (needs_check && !self.check_again(id) || writes && self.refuse_for_disks(id))
+                && self.are_disks_full()
+                && let Some(first) = disks::first_refused(&self.slots[&id].connection.request)
+                && self.refuse_for_disks(id, first)
             {
                 continue;
             }
             if !is_gone && self.is_throttled(id) {
-                self.held.push(id);
+                self.hold(id);
                 continue;
             }
             if !is_gone && (may_wait || !self.is_late(id)) {
@@ -422,10 +336,10 @@ impl RedisServer {
         }
         let is_bulk = lane == Lane::Plain && (self.standing.leads || self.is_link_slow());
         // Otherwise the requests that are left would wait for a round trip.
-        if is_bulk && (self.is_link_slow() || self.under_way(lane) + 1 >= lane.window(true)) {
+        if is_bulk && (self.is_link_slow() || self.under_way(lane) + 1 >= lane.window()) {
             op.most = self.service.bulk_bytes;
         }
-        while let Some(id) = self.next_of(lane) {
+        while let Some(id) = self.next_of(lane, lane == Lane::Alone) {
             let request = &self.slots[&id].connection.request;
             let (bytes, count) = (
                 request.commands.list().bytes(),
@@ -435,6 +349,7 @@ impl RedisServer {
                 op.most = self.service.bulk_bytes;
             }
             if !op.takes(request) {
+                self.set_state(id, State::Queued);
                 self.lanes[lane as usize].push_front(id);
                 break;
             }
@@ -463,10 +378,7 @@ impl RedisServer {
         if lane == Lane::Plain && op.len() > GATHERED_BYTES / 2 {
             self.adapt_bulk();
         }
-        if op.header.marks.contains(Marks::AT_PRIMARY) && self.standing.level < level::SETTINGS {
-            // A primary of 0.2.0 gives a short run less room for replies than its effects have.
-            op.header.marks |= Marks::LONG;
-        }
+        old_levels::adapt_marks(&mut op.header.marks, self.standing.level);
         if !op.units.is_empty() {
             self.send_op(lane, op);
         }
@@ -562,7 +474,7 @@ impl RedisServer {
                 && slot.is_there()
                 && slot.connection.try_blocked(&mut self.service)
             {
-                slot.is_asking = true;
+                slot.connection.request.state = State::InFlight;
                 self.add(op, id, None);
             }
         }
@@ -606,53 +518,4 @@ impl RedisServer {
             parts,
         );
     }
-
-    /// Sends a request as the op that a group of level 1 knows.
-    fn send_pipeline(&mut self) {
-        let Some(id) = self.next_of(Lane::Alone) else {
-            return;
-        };
-        // Only a pipeline that is sent as a read needs the time.
-        let asker = Asker {
-            time: 0,
-            seed: self.ops.seed(),
-        };
-        let request = &self.slots[&id].connection.request;
-        let Some(pipeline) = pipeline_of(request, asker) else {
-            let error =
-                "TRYAGAIN the transaction is too long until every replica runs 0.2.0 or later";
-            return self.end(id, Outcome::Refused(error));
-        };
-        let sent = Sent::Request {
-            id,
-            commands: pipeline.len(),
-            writes: request.writes(),
-        };
-        self.ops.launch(
-            &self.service,
-            asker.seed,
-            (Lane::Alone, true),
-            vec![sent],
-            vec![pipeline.encode()],
-        );
-    }
-}
-
-fn pipeline_of(request: &Request, asker: Asker) -> Option<Pipeline> {
-    let (mut list, mut words, mut watched) = (request.watched.list(), Words::new(), Vec::new());
-    while list.next_into(&mut words) {
-        let version = i64::from_le_bytes(words[2].try_into().ok()?);
-        watched.push((words[1], version.max(0).cast_unsigned()));
-    }
-    let mut pipeline = match request.is_transaction() {
-        true => Pipeline::transaction(asker, &watched),
-        false => Pipeline::new(asker),
-    };
-    let mut list = request.commands.list();
-    while list.next_into(&mut words) {
-        if !pipeline.push(&words) {
-            return (!request.is_transaction() && !pipeline.is_empty()).then_some(pipeline);
-        }
-    }
-    Some(pipeline)
 }

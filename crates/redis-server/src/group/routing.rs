@@ -1,0 +1,194 @@
+//! Where a connection's request goes. [`route`] decides that without any effect, and `dispatch` sends it there.
+
+use electrode_store::batch::Marks;
+use electrode_store::level;
+use electrode_store::pipeline::MAX_PIPELINE_BYTES;
+use electrode_vr::Time;
+
+use super::writes::Lane;
+use super::{RedisServer, disks, old_levels};
+use crate::request::{Contents, Kind, Outcome, Request, State, UNCONFIRMED};
+
+pub(super) const NOT_READY: &str = "this replica isn't ready: ask another";
+
+/// All that a route depends on, besides the request.
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(super) struct Conditions {
+    /// The group's feature level.
+    pub(super) level: u32,
+    /// Whether this replica's status is normal.
+    pub(super) is_normal: bool,
+    has_backup_leases: bool,
+    are_disks_full: bool,
+    /// Whether the connection has sent READONLY, and this replica's store is recent enough for it.
+    may_lag: bool,
+}
+
+/// What happens next with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// It joins an op of this lane, once its user is confirmed.
+    Log(Lane),
+    /// This replica's store answers it at a read index, or under a lease.
+    Read,
+    /// This replica's store answers it as it is.
+    ReadLagging,
+    /// It can't go anywhere yet. At its timeout it fails with this problem.
+    Hold(&'static str),
+    /// The disks are too full for the command at this position.
+    Refuse { first: usize },
+    /// It needs nothing.
+    Done,
+    /// It waits until so many backups have the connection's writes.
+    AwaitBackups { backups: u32, until: Option<Time> },
+    /// It waits until a quorum's disks have them.
+    AwaitDisks { until: Option<Time> },
+    /// It waits until this replica has the present settings.
+    AwaitSettings,
+    /// Its op changes the cluster.
+    Cluster,
+}
+
+/// The route of a request. The first rule that applies decides.
+fn route(request: &Request, conditions: &Conditions) -> Route {
+    match request.kind {
+        Kind::Cluster { .. } => return Route::Cluster,
+        Kind::Wait { backups, until } => return Route::AwaitBackups { backups, until },
+        Kind::Sync { until } => return Route::AwaitDisks { until },
+        Kind::Settings => return Route::AwaitSettings,
+        Kind::Barrier if !conditions.is_normal => return Route::Hold(NOT_READY),
+        Kind::Commands | Kind::Transaction | Kind::Barrier => {}
+    }
+    let needed = needed_level(request);
+    if needed > conditions.level.max(level::STREAMS) {
+        // A replica that isn't normal may not know the group's level yet.
+        return Route::Hold(if conditions.is_normal {
+            old_levels::upgrade_to(needed)
+        } else {
+            NOT_READY
+        });
+    }
+    if conditions.level < level::BATCHES {
+        return old_levels::route_as_pipeline(request, conditions);
+    }
+    if conditions.is_normal && conditions.has_backup_leases && request.reads_by_scripts() {
+        return Route::Read;
+    }
+    if conditions.are_disks_full
+        && let Some(first) = disks::first_refused(request)
+    {
+        return Route::Refuse { first };
+    }
+    if request.is_local() && conditions.may_lag {
+        Route::ReadLagging
+    } else if request.is_local() && conditions.is_normal {
+        Route::Read
+    } else if request.marks.contains(Marks::LONG) || request.bytes() > MAX_PIPELINE_BYTES / 2 {
+        Route::Log(Lane::Alone)
+    } else if request.marks.contains(Marks::AT_PRIMARY) {
+        Route::Log(Lane::AtPrimary)
+    } else {
+        Route::Log(Lane::Plain)
+    }
+}
+
+fn needed_level(request: &Request) -> u32 {
+    if request.marks.contains(Marks::ADMIN) {
+        request.level.max(level::SETTINGS)
+    } else if request.bytes() > MAX_PIPELINE_BYTES - 256 {
+        request.level.max(level::BATCHES)
+    } else {
+        request.level
+    }
+}
+
+impl RedisServer {
+    /// Sends a connection's request on its route, perhaps not for the first time.
+    pub(super) fn dispatch(&mut self, id: u64) {
+        let Some(slot) = self.slots.get(&id) else {
+            return;
+        };
+        let conditions = Conditions {
+            level: self.standing.level,
+            is_normal: self.standing.view.is_some(),
+            has_backup_leases: self.service.machine.has_backup_leases(),
+            are_disks_full: self.are_disks_full(),
+            may_lag: self.may_read_lagging(slot.connection.recency),
+        };
+        let connection = &mut self.slots.get_mut(&id).expect("it was found").connection;
+        connection.chain.on_asked();
+        let request = &mut connection.request;
+        if conditions.level < request.deterministic_from {
+            // The log then has the primary's reply, and no other replica computes one.
+            request.marks |= Marks::AT_PRIMARY;
+        }
+        // It stays so on the routes that wait for an event.
+        request.state = State::Parked;
+        match route(request, &conditions) {
+            Route::Log(lane) => {
+                let since = request.since;
+                let changes_users = request.contents.contains(Contents::CHANGE_OF_USERS);
+                request.state = State::Queued;
+                connection.recency.is_ahead = true;
+                if self.users_allow(since, changes_users) {
+                    self.lanes[lane as usize].push_back(id);
+                } else {
+                    self.hold_or_fail(id, UNCONFIRMED);
+                }
+            }
+            Route::Read => {
+                request.state = State::AwaitsIndex;
+                self.reads.push(id);
+            }
+            Route::ReadLagging => self.read_lagging(id),
+            Route::Hold(problem) => self.hold_or_fail(id, problem),
+            Route::Refuse { first } => {
+                if !self.refuse_for_disks(id, first) {
+                    self.dispatch(id);
+                }
+            }
+            Route::Done => self.end(id, Outcome::DONE),
+            Route::AwaitBackups { backups, until } => {
+                self.waits.push(id, backups, self.service.now, until)
+            }
+            Route::AwaitDisks { until } => self.await_disks(id, until),
+            Route::AwaitSettings => self.await_settings(id),
+            Route::Cluster => {
+                let Kind::Cluster { op, awaits_end } = &request.kind else {
+                    unreachable!("no other kind has this route");
+                };
+                (self.sharding).send_command(&self.service, id, op, *awaits_end);
+            }
+        }
+    }
+
+    pub(super) fn set_state(&mut self, id: u64, state: State) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.connection.request.state = state;
+        }
+    }
+
+    /// Routes a connection's request again at the next poll.
+    pub(super) fn hold(&mut self, id: u64) {
+        self.set_state(id, State::Held);
+        self.held.push(id);
+    }
+
+    fn hold_or_fail(&mut self, id: u64, problem: &str) {
+        if self.is_late(id) {
+            self.end(id, Outcome::unsent(problem));
+        } else {
+            self.hold(id);
+        }
+    }
+
+    pub(super) fn is_late(&self, id: u64) -> bool {
+        let request = self.slots.get(&id).map(|slot| &slot.connection.request);
+        let since = request.map(|request| request.first_turn.unwrap_or(request.since));
+        since.is_some_and(|since| since.plus(self.timeout()) <= self.now())
+    }
+}
+
+#[cfg(test)]
+mod tests;
