@@ -7,11 +7,11 @@ use electrode_redis_machine::table::Here;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Marks;
 use electrode_store::command::{Command, Flags};
+use electrode_store::commands::integer;
 use electrode_store::level;
 
 use super::here::{handler_of, subcommand};
 use super::{Connection, Purpose};
-use crate::protocol::parser::number;
 use crate::request::{self, Contents, Outcome, Request};
 use crate::service::Service;
 
@@ -139,9 +139,9 @@ impl Connection {
     ) -> Result<Option<Own>, String> {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
         let (own, why) = if is("slowlog-log-slower-than") {
-            (number(value).map(Own::SlowAfter), "expected microseconds")
+            (integer(value).map(Own::SlowAfter), "expected microseconds")
         } else if is("slowlog-max-len") {
-            let lines = number(value).and_then(|it| usize::try_from(it).ok());
+            let lines = integer(value).and_then(|it| usize::try_from(it).ok());
             let lines = lines.filter(|it| *it <= SLOW_LINES);
             (lines.map(Own::SlowKept), "expected 0 to 16384")
         } else {

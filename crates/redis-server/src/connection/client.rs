@@ -1,10 +1,10 @@
 //! CLIENT: what a connection is called, and what others there are.
 
 use electrode_store::answer::Answer;
+use electrode_store::commands::integer;
 
 use super::Connection;
 use crate::clients::{Client, Order};
-use crate::protocol::parser::number;
 use crate::service::Service;
 
 /// The longest name of a client or of its library, in bytes.
@@ -105,8 +105,8 @@ impl Connection {
             filters = rest;
             match (&name[..], &word[..]) {
                 (b"id", _) => {
-                    let more = rest.iter().map_while(|word| number(word));
-                    let first = number(value).ok_or("ERR Invalid client ID")?;
+                    let more = rest.iter().map_while(|word| integer(word));
+                    let first = integer(value).ok_or("ERR Invalid client ID")?;
                     let ids: Vec<i64> = [first].into_iter().chain(more).collect();
                     filters = &rest[ids.len() - 1..];
                     found.retain(|client| ids.contains(&client.identity.id.cast_signed()));
@@ -119,7 +119,7 @@ impl Connection {
                 (b"user", _) => found.retain(|client| client.details.user.as_bytes() == *value),
                 (b"maxage", _) => {
                     let age =
-                        number(value).ok_or("ERR maxage is not an integer or out of range")?;
+                        integer(value).ok_or("ERR maxage is not an integer or out of range")?;
                     let age = u64::try_from(age).ok().filter(|age| *age > 0);
                     let age = age.ok_or("ERR maxage should be greater than 0")?;
                     found.retain(|client| client.age(service.now) >= age);
@@ -168,7 +168,7 @@ impl Connection {
                 ));
             }
         };
-        let Some(id) = number(words[0]) else {
+        let Some(id) = integer(words[0]) else {
             return self.say(&Answer::Error(
                 "ERR value is not an integer or out of range",
             ));

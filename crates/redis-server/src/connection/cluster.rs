@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use electrode_store::answer::Answer;
 use electrode_store::cluster::{Cluster, Ranges, Shard};
+use electrode_store::commands::integer;
 use electrode_store::slot::{SLOTS, slot_of};
 
 use super::Connection;
-use crate::protocol::parser::number;
 use crate::service::{Listed, Service, shard_id};
 
 const NO_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -80,11 +80,11 @@ impl Connection {
             "keyslot" => self.say_count(slot_of(words[2]).into()),
             "countkeysinslot" => {
                 let slot =
-                    slot_in(number(words[2]).ok_or(NO_INTEGER)?).ok_or("ERR Invalid slot")?;
+                    slot_in(integer(words[2]).ok_or(NO_INTEGER)?).ok_or("ERR Invalid slot")?;
                 self.say_count(store.keys_in_slot(slot).0);
             }
             "getkeysinslot" => {
-                let (slot, count) = number(words[2]).zip(number(words[3])).ok_or(NO_INTEGER)?;
+                let (slot, count) = integer(words[2]).zip(integer(words[3])).ok_or(NO_INTEGER)?;
                 let both = slot_in(slot).zip(usize::try_from(count).ok());
                 let (slot, count) = both.ok_or("ERR Invalid slot or number of keys")?;
                 let keys: Vec<_> = store.keys_in_slot(slot).1.take(count).collect();

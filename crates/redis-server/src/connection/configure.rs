@@ -1,10 +1,9 @@
 //! CONFIG GET and RESETSTAT, SLOWLOG, and LATENCY HISTOGRAM.
 
 use electrode_store::answer::Answer;
-use electrode_store::commands::matches;
+use electrode_store::commands::{integer, matches};
 
 use super::Connection;
-use crate::protocol::parser::number;
 use crate::service::Service;
 
 impl Connection {
@@ -72,7 +71,7 @@ impl Connection {
 
     pub(super) fn slowlog(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {
         let statistics = &mut service.statistics;
-        let count = match (sub, words.get(2).map_or(Some(10), |word| number(word))) {
+        let count = match (sub, words.get(2).map_or(Some(10), |word| integer(word))) {
             ("len", _) => return self.say_count(statistics.slow.len()),
             ("reset", _) => {
                 statistics.slow.clear();

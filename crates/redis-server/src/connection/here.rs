@@ -2,13 +2,13 @@
 
 use electrode_store::answer::Answer;
 use electrode_store::command::{Command, Flags, Group};
+use electrode_store::commands::integer;
 
 use electrode_redis_machine::table::{self, Here, Place};
 
 use super::client::Replies;
 use super::{Connection, Purpose};
 use crate::protocol::encode::Protocol;
-use crate::protocol::parser::number;
 use crate::pubsub::Kind;
 use crate::request::{self, Call, Outcome};
 use crate::service::Service;
@@ -45,7 +45,7 @@ impl Connection {
         if handler_of(command) == Here::WaitAof
             && may_be_unsynced(service)
             && let [Some(0 | 1), Some(0..), Some(timeout @ 0..)] =
-                [words[1], words[2], words[3]].map(number)
+                [words[1], words[2], words[3]].map(integer)
         {
             let until = (timeout > 0).then(|| {
                 service
@@ -232,7 +232,7 @@ impl Connection {
         let on_disk = i64::from(
             service.settings.on_disk && !(service.settings.syncs_late && may_be_unsynced(service)),
         );
-        match [words[1], words[2], words[3]].map(number) {
+        match [words[1], words[2], words[3]].map(integer) {
             [Some(1), Some(0..), Some(0..)] if !service.settings.on_disk => {
                 self.say(&Answer::Error(
                     "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
@@ -250,7 +250,7 @@ impl Connection {
     }
 
     pub(super) fn select(&mut self, service: &mut Service, word: &[u8]) {
-        let db = number(word).ok_or("ERR value is not an integer or out of range");
+        let db = integer(word).ok_or("ERR value is not an integer or out of range");
         let db = db.and_then(|db| {
             let db = u8::try_from(db).ok().filter(|db| *db < service.databases());
             db.ok_or("ERR DB index is out of range")
@@ -298,8 +298,8 @@ impl Connection {
 
 /// The number of backups that WAIT asks for, and its timeout in milliseconds.
 fn wait_arguments(words: &[&[u8]]) -> Result<(i64, u64), &'static str> {
-    let backups = number(words[1]).ok_or("ERR value is not an integer or out of range")?;
-    let timeout = number(words[2]).ok_or("ERR timeout is not an integer or out of range")?;
+    let backups = integer(words[1]).ok_or("ERR value is not an integer or out of range")?;
+    let timeout = integer(words[2]).ok_or("ERR timeout is not an integer or out of range")?;
     Ok((
         backups,
         u64::try_from(timeout).or(Err("ERR timeout is negative"))?,

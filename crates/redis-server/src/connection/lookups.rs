@@ -3,11 +3,10 @@
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{DATABASES, Words};
 use electrode_store::command::Flags;
-use electrode_store::commands::find;
+use electrode_store::commands::{find, integer};
 use electrode_store::level;
 
 use super::Connection;
-use crate::protocol::parser::number;
 use crate::request::{Contents, Outcome};
 use crate::service::Service;
 
@@ -64,7 +63,7 @@ impl Connection {
             let answer = answers.next_command();
             match (&words[..], answer.and_then(|mut items| items.next())) {
                 ([b"select", selected], _) => {
-                    let selected = number(selected).and_then(|it| u8::try_from(it).ok());
+                    let selected = integer(selected).and_then(|it| u8::try_from(it).ok());
                     db = selected.filter(|it| *it < DATABASES).unwrap_or(db);
                 }
                 ([name, key], Some(first)) if name.eq_ignore_ascii_case(b"get") => {

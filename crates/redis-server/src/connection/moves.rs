@@ -5,10 +5,10 @@
 
 use electrode_store::answer::Answer;
 use electrode_store::cluster::{Cluster, Op, Phase, Ranges, Shard};
+use electrode_store::commands::integer;
 
 use super::cluster::{shown, slot_in, text};
 use super::{Connection, Purpose};
-use crate::protocol::parser::number;
 use crate::request::{self, Outcome};
 use crate::service::{Listed, NOT_JOINED, Service, shard_id};
 
@@ -21,7 +21,7 @@ fn is(word: &[u8], name: &str) -> bool {
 }
 
 fn slot(word: &[u8]) -> Result<u16, &'static str> {
-    number(word)
+    integer(word)
         .and_then(slot_in)
         .ok_or("ERR Invalid or out of range slot")
 }

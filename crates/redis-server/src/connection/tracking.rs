@@ -2,10 +2,9 @@
 
 use electrode_store::answer::Answer;
 use electrode_store::command::{Command, Flags, Group};
-use electrode_store::commands::pattern_option;
+use electrode_store::commands::{integer, pattern_option};
 
 use super::Connection;
-use crate::protocol::parser::number;
 use crate::pubsub::{Item, Kind, Tracker};
 use crate::request::Cached;
 use crate::service::Service;
@@ -141,7 +140,7 @@ impl Connection {
             let chosen = match &word.to_ascii_lowercase()[..] {
                 b"redirect" => {
                     let target =
-                        number(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
+                        integer(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
                     let clients = &service.hub.clients;
                     let target = target
                         .filter(|id| clients.get(*id).is_some_and(|it| !it.identity.is_sentinel));

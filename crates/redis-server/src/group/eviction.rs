@@ -4,11 +4,11 @@
 use electrode_store::Kv;
 use electrode_store::batch::{DATABASES, Marks, Words};
 use electrode_store::command::Flags;
+use electrode_store::commands::integer;
 use electrode_vr::Time;
 
 use super::ops::Context;
 use super::{MS, RedisServer};
-use crate::protocol::parser::number;
 use crate::request::{Contents, Request};
 use crate::service::Service;
 use electrode_redis_machine::table;
@@ -54,7 +54,7 @@ impl Evictor {
         let (mut list, mut words, mut db) = (request.commands.list(), Words::new(), request.db);
         while list.next_into(&mut words) {
             if let [b"select", selected] = words[..] {
-                let selected = number(selected).and_then(|it| u8::try_from(it).ok());
+                let selected = integer(selected).and_then(|it| u8::try_from(it).ok());
                 db = selected.filter(|it| *it < DATABASES).unwrap_or(db);
             } else if let Some(command) = table::find(words[0])
                 && let may_create = (is_lfu && command.flags.contains(Flags::DENYOOM))

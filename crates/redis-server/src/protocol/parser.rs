@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use electrode_store::batch::Commands;
+use electrode_store::commands::integer;
 
 use crate::room::{Claim, Lease, Room, Shortage};
 
@@ -351,7 +352,7 @@ impl Parser {
                 Step::Inline
             }));
         }
-        let count = number(&self.input[line.start + 1..line.end]).ok_or(ProtocolError::Count)?;
+        let count = integer(&self.input[line.start + 1..line.end]).ok_or(ProtocolError::Count)?;
         // As in Redis, an array without arguments is no command.
         let Some(missing) = usize::try_from(count).ok().filter(|count| *count > 0) else {
             return Ok(Some(Step::To(Progress::Between)));
@@ -375,7 +376,7 @@ impl Parser {
             return Ok(None);
         };
         let start = line.start;
-        let bytes = number(&self.input[line.start + 1..line.end])
+        let bytes = integer(&self.input[line.start + 1..line.end])
             .and_then(|length| usize::try_from(length).ok())
             .filter(|length| *length <= SKIPPED_BYTES)
             .ok_or(ProtocolError::Length)?;
@@ -552,21 +553,6 @@ fn escape(rest: &[u8], open: u8) -> (u8, usize) {
     }
 }
 
-/// A number as Redis takes it: digits, perhaps after a minus, without a plus or spaces.
-pub(crate) fn number(digits: &[u8]) -> Option<i64> {
-    // Most numbers are short lengths.
-    if (1..=18).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit) {
-        let more = |number: i64, digit: &u8| number * 10 + i64::from(digit - b'0');
-        return Some(digits.iter().fold(0, more));
-    }
-    let plain = digits.first().is_some_and(|first| *first != b'+');
-    std::str::from_utf8(digits)
-        .ok()
-        .filter(|_| plain)?
-        .parse()
-        .ok()
-}
-
 /// The number of up to five digits in a line of this kind, and where the next line starts.
 #[inline]
 fn short_head(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
@@ -577,6 +563,10 @@ fn short_head(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
         number = number * 10 + usize::from(digit - b'0');
         if digits[count..].starts_with(b"\r\n") {
             return Some((number, at + count + 3));
+        }
+        if number == 0 {
+            // Redis refuses leading zeros.
+            return None;
         }
     }
     None

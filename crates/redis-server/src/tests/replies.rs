@@ -130,3 +130,19 @@ fn wait_counts_the_backups_that_have_the_write_and_waits_only_for_those_that_res
     lab.view = Some(electrode_vr::View(1));
     assert_eq!(lab.say(&client, b""), ":1 ");
 }
+
+#[test]
+fn a_number_with_a_leading_zero_is_refused_as_in_redis() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    let refusal = "-ERR value is not an integer or out of range ";
+    lab.say(&client, b"set k v\r\n");
+    for command in ["select 01", "select -0", "select +1", "wait 01 0"] {
+        let reply = lab.say(&client, format!("{command}\r\n").as_bytes());
+        assert_eq!(reply, refusal, "{command}");
+    }
+    assert_eq!(
+        lab.say(&client, b"multi\r\nselect 01\r\nexec\r\nget k\r\n"),
+        format!("+OK +QUEUED *1 {refusal}$1 v ")
+    );
+}

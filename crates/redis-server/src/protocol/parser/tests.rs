@@ -133,6 +133,8 @@ fn violations_have_the_words_of_redis() {
     for (bytes, words) in [
         (&b"*x\r\n"[..], "invalid multibulk length"),
         (b"*2000000000\r\n", "invalid multibulk length"),
+        (b"*01\r\n$4\r\nPING\r\n", "invalid multibulk length"),
+        (b"*1\r\n$04\r\nPING\r\n", "invalid bulk length"),
         (b"*+1\r\n", "invalid multibulk length"),
         (b"*1\r\nPING\r\n", "expected '$', got 'P'"),
         (b"*1\r\n$-1\r\n", "invalid bulk length"),
