@@ -1,17 +1,18 @@
 //! Reads the writes of an AOF or of a replication stream. Both are commands in RESP.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, Read as _};
+use std::io::{BufRead, Read as _};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_redis_machine::MAX_COMMAND_BYTES;
 use electrode_redis_machine::table::{self, Place};
+use electrode_redis_server::protocol::parser::{Found, Parser};
 use electrode_store::batch::DATABASES;
 
 use super::connection::SENTINELS;
 use super::target::{Batch, End};
 
-/// The longest line with a length or an annotation, in bytes.
+/// Most bytes that are read at a time. An annotation has no more.
 const LINE_BYTES: u64 = 256;
 
 /// The bytes end within a command or a transaction.
@@ -47,6 +48,7 @@ pub(super) const SLOTS_MOVED: Outdated = Outdated("slots of the source have move
 /// A reader of commands.
 pub(super) struct Writes<'a, R> {
     pub(super) input: R,
+    parser: Parser,
     /// The bytes so far, and the selected database.
     pub(super) offset: u64,
     pub(super) database: u64,
@@ -61,6 +63,7 @@ impl<'a, R: BufRead> Writes<'a, R> {
     pub(super) fn new(input: R, offset: u64, database: u64, skips: &'a [String]) -> Writes<'a, R> {
         Writes {
             input,
+            parser: Parser::strict(MAX_COMMAND_BYTES),
             offset,
             database,
             skips,
@@ -132,50 +135,29 @@ impl<'a, R: BufRead> Writes<'a, R> {
         Ok(())
     }
 
-    /// A line without its end; `None` at the end of the input.
-    fn line(&mut self) -> Result<Option<Vec<u8>>> {
-        let mut line = Vec::new();
-        let length = (&mut self.input)
-            .take(LINE_BYTES)
-            .read_until(b'\n', &mut line)? as u64;
-        self.offset += length;
-        match line.last() {
-            None => Ok(None),
-            Some(b'\n') => Ok(Some(line.trim_ascii_end().to_vec())),
-            Some(_) if length < LINE_BYTES => bail!(CutOff),
-            Some(_) => bail!("expected a command in Redis's protocol"),
-        }
-    }
-
+    /// The next command; `None` at the end of the input. A command ends with a line, so this reads nothing behind it.
     fn command(&mut self) -> Result<Option<Vec<Vec<u8>>>> {
-        let count = loop {
-            match self.line()?.as_deref() {
-                None => return Ok(None),
-                // An AOF may have annotations.
-                Some([] | [b'#', ..]) => {}
-                Some([b'*', digits @ ..]) => break number_of(digits)?,
-                Some(_) => bail!("expected a command in Redis's protocol"),
+        let mut line = Vec::new();
+        let mut has_begun = false;
+        loop {
+            line.clear();
+            let mut input = (&mut self.input).take(LINE_BYTES);
+            let length = input.read_until(b'\n', &mut line)? as u64;
+            self.offset += length;
+            if length == 0 && !has_begun {
+                return Ok(None);
             }
-        };
-        ensure!(count > 0, "a command is empty");
-        let (mut words, mut room) = (Vec::new(), MAX_COMMAND_BYTES as u64);
-        for _ in 0..count {
-            let line = self.line()?.ok_or(CutOff)?;
-            let length = number_of(line.strip_prefix(b"$").context("expected a length")?)?;
-            room = room.checked_sub(length.max(1)).with_context(|| {
-                format!("a command is longer than {} MiB", MAX_COMMAND_BYTES >> 20)
-            })?;
-            let mut word = vec![0; usize::try_from(length)? + 2];
-            match self.input.read_exact(&mut word) {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => bail!(CutOff),
-                read => read?,
+            let is_whole = line.ends_with(b"\n");
+            ensure!(is_whole || length == LINE_BYTES, CutOff);
+            // An AOF may have annotations.
+            has_begun = has_begun || !is_whole || !matches!(line.trim_ascii_end(), [] | [b'#', ..]);
+            if has_begun {
+                self.parser.receive(&line);
+                if self.parser.advance()? == Found::Command {
+                    return Ok(Some(self.parser.arguments().map(Vec::from).collect()));
+                }
             }
-            ensure!(word.ends_with(b"\r\n"), "an argument has a wrong length");
-            self.offset += length + 2;
-            word.truncate(word.len() - 2);
-            words.push(word);
         }
-        Ok(Some(words))
     }
 }
 
@@ -253,5 +235,25 @@ mod tests {
         let error = read("*1\r\n$8\r\njson.set\r\n").unwrap_err();
         assert!(format!("{error:#}").contains("--skip-command JSON.SET"));
         assert!(read("*1\r\n$99999999999\r\n").is_err() && read("SET a b\r\n").is_err());
+        for damaged in ["*0\r\n", "*1\r\n$3\r\nPING\r\n", "*1\r\n$500000000\r\n"] {
+            assert!(!read(damaged).unwrap_err().is::<CutOff>(), "{damaged}");
+        }
+    }
+
+    #[test]
+    fn long_values_and_many_arguments_are_read_exactly() {
+        let mut words = vec![b"RPUSH".to_vec(), b"k".to_vec(), b"#\r\n\n*".repeat(50_000)];
+        words.extend((0..2000).map(|length| vec![b'x'; length % 600]));
+        let mut command = format!("*{}\r\n", words.len()).into_bytes();
+        for word in &words {
+            command.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+        }
+        let input = command.repeat(2);
+        let mut writes = Writes::new(&input[..], 0, 0, &[]);
+        for count in 1..=2 {
+            assert!(writes.command().unwrap().as_ref() == Some(&words));
+            assert_eq!(writes.offset, count * command.len() as u64);
+        }
+        assert_eq!(writes.command().unwrap(), None);
     }
 }

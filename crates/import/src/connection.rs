@@ -6,13 +6,13 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use electrode_redis_server::protocol::reply::{self, Head};
 
 use super::position::Offset;
 use crate::progress;
 
-/// The longest line of a reply, and the longest reply to INFO, in bytes.
-const MAX_LINE: u64 = 4096;
-const MAX_INFO: u64 = 1 << 20;
+/// The longest reply other than a snapshot, in bytes.
+const MAX_REPLY: u64 = 1 << 20;
 
 pub(super) const CLOSED: &str = "the server closed the connection";
 
@@ -63,24 +63,12 @@ impl Connection {
         self.stream.get_mut().flush()
     }
 
-    /// Sends a command, and returns the first line of the reply.
+    /// Sends a command, and returns the reply without its last line end.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<String> {
         self.send(words)?;
-        self.line().map_err(|error| self.explained(error))
-    }
-
-    fn line(&mut self) -> Result<String> {
-        // Redis sends empty lines while it prepares a snapshot.
-        loop {
-            let mut line = Vec::new();
-            let length = (&mut self.stream)
-                .take(MAX_LINE)
-                .read_until(b'\n', &mut line)?;
-            ensure!(length > 0, CLOSED);
-            if !line.trim_ascii().is_empty() {
-                return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
-            }
-        }
+        let reply = reply::read(&mut self.stream, MAX_REPLY);
+        let reply = reply.map_err(|error| self.explained(error.into()))?;
+        Ok(String::from_utf8_lossy(reply.trim_ascii()).into_owned())
     }
 
     fn explained(&self, error: anyhow::Error) -> anyhow::Error {
@@ -101,20 +89,17 @@ impl Connection {
     /// The string that a command returns.
     pub(super) fn text(&mut self, words: &[&str; 2], remedy: &str) -> Result<String> {
         let reply = self.call(&words.map(str::as_bytes))?;
-        let length = reply.strip_prefix('$').and_then(|it| it.parse().ok());
-        let Some(length @ ..MAX_INFO) = length else {
+        if !reply.starts_with('$') || reply == "$-1" {
             bail!("{} failed: {}. {remedy}", words[0], shown(&reply));
-        };
-        Ok(io::read_to_string((&mut self.stream).take(length + 2))?)
+        }
+        let text = reply.split_once("\r\n").map_or("", |(_length, text)| text);
+        Ok(text.to_owned())
     }
 
     /// Whether Sentinels watch the server. A user who may not ask gets false.
     pub(super) fn has_sentinels(&mut self) -> Result<bool> {
-        if self.call(&[b"PUBSUB", b"NUMSUB", SENTINELS])? != "*2" {
-            return Ok(false);
-        }
-        let (_length, _channel, count) = (self.line()?, self.line()?, self.line()?);
-        Ok(count != ":0")
+        let reply = self.call(&[b"PUBSUB", b"NUMSUB", SENTINELS])?;
+        Ok(reply.starts_with("*2\r\n") && !reply.ends_with("\n:0"))
     }
 
     /// Replication also works where these are refused.
@@ -174,14 +159,16 @@ impl Connection {
     fn copy_snapshot(&mut self, file: &File) -> Result<()> {
         let bar = progress::bar("waiting for Redis", 0);
         bar.tick();
-        let reply = self.line()?;
+        let mut line = Vec::new();
+        let head = reply::read_head(&mut (&mut self.stream).take(MAX_REPLY), &mut line)?;
+        let reply = String::from_utf8_lossy(line.trim_ascii());
         bar.set_message("downloading");
         let mut file = bar.wrap_write(file);
         if let Some(mark) = reply.strip_prefix("$EOF:") {
             bar.set_style(progress::without_total());
             return copy_until(&mut self.stream, mark.as_bytes(), &mut file);
         }
-        let Some(length) = reply.strip_prefix('$').and_then(|it| it.parse().ok()) else {
+        let Head::Bulk(length) = head else {
             bail!(
                 "SYNC failed: {}. Give the password of a user with +sync, or import an RDB file that the server has saved",
                 shown(&reply)

@@ -1,4 +1,5 @@
-//! RESP2 and RESP3: commands from bytes, and replies as bytes.
+//! RESP2 and RESP3: commands from bytes, replies as bytes, and a client's reader of replies.
 
 pub mod encode;
 pub mod parser;
+pub mod reply;

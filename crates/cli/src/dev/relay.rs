@@ -5,12 +5,14 @@
 //! connects to another replica if its own is gone. It never repeats a command. From the first other
 //! command on it only copies bytes, and the connection ends with its replica.
 
-use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
+use electrode_redis_server::protocol::parser::{Found, Parser};
+use electrode_redis_server::protocol::reply;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 
@@ -105,7 +107,9 @@ fn pass_replies(
             Due::Replies(count) => {
                 let mut output = BufWriter::with_capacity(BUFFER_BYTES, client);
                 for _ in 0..count {
-                    let reply = connection.as_mut().and_then(|it| read_reply(it).ok());
+                    let reply = connection
+                        .as_mut()
+                        .and_then(|replica| reply::read(replica, u64::MAX).ok());
                     if reply.is_none() {
                         close(connection.take());
                     }
@@ -136,79 +140,18 @@ fn is_open(replica: &TcpStream) -> io::Result<bool> {
 /// The number of complete commands at the start of the input, and their length. None if one of them
 /// binds the connection to its replica, or is no array of strings.
 fn movable_commands(input: &[u8]) -> Option<(usize, usize)> {
-    let (mut rest, mut complete) = (input, (0, 0));
-    loop {
-        let name = match read_command(&mut rest) {
-            Ok(name) => name,
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                return (input.len() - complete.1 <= MAX_COMMAND_BYTES).then_some(complete);
-            }
-            Err(_) => return None,
-        };
+    let mut parser = Parser::strict(MAX_COMMAND_BYTES);
+    parser.receive(input);
+    let mut complete = (0, 0);
+    while parser.advance().ok()? == Found::Command {
+        let name = parser.arguments().next()?;
         let mut bound = BOUND.iter();
         if bound.any(|bound| name.eq_ignore_ascii_case(bound.as_bytes())) {
             return None;
         }
-        complete = (complete.0 + 1, input.len() - rest.len());
+        complete = (complete.0 + 1, input.len() - parser.unparsed());
     }
-}
-
-/// Takes a command from the input, and returns its name.
-fn read_command<'a>(input: &mut &'a [u8]) -> io::Result<&'a [u8]> {
-    let length = |input: &mut &[u8], kind: u8| -> io::Result<usize> {
-        if input.first().is_some_and(|first| *first != kind) {
-            return Err(ErrorKind::InvalidData.into());
-        }
-        let line = *input;
-        let length = input.skip_until(b'\n')?;
-        let (_, number) = header(&line[..length])?;
-        number.ok_or(ErrorKind::InvalidData.into())
-    };
-    let mut name = None;
-    for _ in 0..length(input, b'*')? {
-        let bytes = length(input, b'$')?;
-        let split = input.split_at_checked(bytes.saturating_add(2));
-        let (word, rest) = split.ok_or(ErrorKind::UnexpectedEof)?;
-        name.get_or_insert(word.strip_suffix(b"\r\n").ok_or(ErrorKind::InvalidData)?);
-        *input = rest;
-    }
-    name.ok_or(ErrorKind::InvalidData.into())
-}
-
-/// Reads one reply of RESP2.
-fn read_reply(input: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let (mut reply, mut missing) = (Vec::new(), 1);
-    while missing > 0 {
-        missing -= 1;
-        match read_header(input, &mut reply)? {
-            (b'*', Some(elements)) => missing += elements,
-            (b'$', Some(bytes)) => {
-                let start = reply.len();
-                reply.resize(start + bytes + 2, 0);
-                input.read_exact(&mut reply[start..])?;
-            }
-            _ => {}
-        }
-    }
-    Ok(reply)
-}
-
-/// Appends a line to `output`. Returns its first byte, and the length after it if there is one.
-fn read_header(input: &mut impl BufRead, output: &mut Vec<u8>) -> io::Result<(u8, Option<usize>)> {
-    let start = output.len();
-    input.read_until(b'\n', output)?;
-    header(&output[start..])
-}
-
-fn header(line: &[u8]) -> io::Result<(u8, Option<usize>)> {
-    match line {
-        [kind, text @ .., b'\r', b'\n'] => {
-            let length = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-            Ok((*kind, length))
-        }
-        [.., b'\n'] => Err(ErrorKind::InvalidData.into()),
-        _ => Err(ErrorKind::UnexpectedEof.into()),
-    }
+    (input.len() - complete.1 <= MAX_COMMAND_BYTES).then_some(complete)
 }
 
 #[cfg(test)]
@@ -232,24 +175,10 @@ mod tests {
             "PING\r\n",
             "*0\r\n",
             "*1\r\n$-1\r\n",
-            "*1\n",
+            "*1\r\n$1\r\nab\r\n",
         ] {
             let input = [GET, other.as_bytes()].concat();
             assert_eq!(movable_commands(&input), None, "{other:?}");
-        }
-    }
-
-    #[test]
-    fn a_reply_ends_with_its_last_element() {
-        for reply in [
-            "+OK\r\n",
-            "$-1\r\n",
-            "*-1\r\n",
-            "*2\r\n*1\r\n:7\r\n$2\r\n\r\n\r\n",
-        ] {
-            let input = format!("{reply}+NEXT\r\n").into_bytes();
-            assert_eq!(read_reply(&mut &input[..]).unwrap(), reply.as_bytes());
-            assert!(read_reply(&mut &input[..reply.len() - 1]).is_err());
         }
     }
 
@@ -294,7 +223,7 @@ mod tests {
             replica.read_exact(&mut [0; GET.len()]).unwrap();
             replica.write_all(sent).unwrap();
             drop(replica);
-            let reply = read_reply(&mut BufReader::new(&client)).unwrap();
+            let reply = reply::read(&mut BufReader::new(&client), u64::MAX).unwrap();
             assert_eq!(reply, expected);
         }
     }

@@ -48,7 +48,7 @@ pub struct Limits {
     pub arguments: usize,
 }
 
-/// A violation of the protocol, after which the connection can't go on. The words are Redis's.
+/// A violation of the protocol, after which the connection can't go on. Clients get Redis's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
@@ -67,6 +67,15 @@ pub enum ProtocolError {
     /// The length of a bulk string isn't a number, or is too high.
     #[error("Protocol error: invalid bulk length")]
     Length,
+    /// A strict parser has found something other than an array with elements.
+    #[error("expected a command in Redis's protocol")]
+    NoArray,
+    /// A strict parser has found no line end behind a bulk string.
+    #[error("an argument has a wrong length")]
+    NoEnd,
+    /// A strict parser has found a command that exceeds its limit of so many bytes.
+    #[error("a command is longer than {} MiB", .0 >> 20)]
+    TooLong(usize),
 }
 
 /// What the parser found.
@@ -85,6 +94,7 @@ pub enum Found {
 #[derive(Debug)]
 pub struct Parser {
     limits: Limits,
+    is_strict: bool,
     /// The bytes from the present command's first on.
     input: Vec<u8>,
     /// The argument up to which `input` has the encoding of [`Commands`].
@@ -123,6 +133,7 @@ impl Parser {
     pub fn new(limits: Limits) -> Parser {
         Parser {
             limits,
+            is_strict: false,
             input: Vec::new(),
             encoded: None,
             at: 0,
@@ -133,6 +144,20 @@ impl Parser {
             shortage: None,
             claim: Claim::default(),
         }
+    }
+
+    /// A parser for what a program has written, such as an AOF, with commands of up to so many bytes. It takes only
+    /// arrays, and reports as an error what a server would skip, since that is a sign of damage.
+    #[must_use]
+    pub fn strict(bytes: usize) -> Parser {
+        let mut parser = Parser::new(Limits {
+            bytes,
+            short: bytes,
+            arguments: bytes,
+        });
+        parser.is_strict = true;
+        parser.set_room(Some(Room::new(usize::MAX >> 2)));
+        parser
     }
 
     /// Sets where commands find room that aren't short; `None`: they are too long.
@@ -222,7 +247,8 @@ impl Parser {
     }
 
     /// The bytes behind the command that [`Parser::advance`] found last.
-    pub(crate) fn unparsed(&self) -> usize {
+    #[must_use]
+    pub fn unparsed(&self) -> usize {
         self.input.len() - self.at
     }
 
@@ -249,7 +275,7 @@ impl Parser {
                 };
                 self.shortage = verdict.err();
             }
-            if self.whole_command().is_some() {
+            if !self.is_strict && self.whole_command().is_some() {
                 return Ok(Found::Command);
             }
             self.arguments.clear();
@@ -263,7 +289,7 @@ impl Parser {
                     return Ok(self.found());
                 }
                 Progress::Length { missing } => self.length(missing)?,
-                Progress::Argument { bytes, missing } => self.argument(bytes, missing),
+                Progress::Argument { bytes, missing } => self.argument(bytes, missing)?,
                 Progress::Skipping { bytes, missing } => self.skip(bytes, missing),
             };
             match next {
@@ -340,6 +366,9 @@ impl Parser {
         let Some(&first) = self.input.get(self.at) else {
             return Ok(None);
         };
+        if self.is_strict && first != b'*' {
+            return Err(ProtocolError::NoArray);
+        }
         let Some(line) = self.line(ProtocolError::InlineTooLong)? else {
             return Ok(None);
         };
@@ -353,11 +382,14 @@ impl Parser {
             }));
         }
         let count = integer(&self.input[line.start + 1..line.end]).ok_or(ProtocolError::Count)?;
+        if self.is_strict && count <= 0 {
+            return Err(ProtocolError::NoArray);
+        }
         // As in Redis, an array without arguments is no command.
         let Some(missing) = usize::try_from(count).ok().filter(|count| *count > 0) else {
             return Ok(Some(Step::To(Progress::Between)));
         };
-        if missing > ANNOUNCED_ARGUMENTS {
+        if missing > ANNOUNCED_ARGUMENTS.max(self.limits.arguments) {
             return Err(ProtocolError::Count);
         }
         self.too_long = missing > self.limits.arguments;
@@ -381,6 +413,9 @@ impl Parser {
             .filter(|length| *length <= SKIPPED_BYTES)
             .ok_or(ProtocolError::Length)?;
         self.too_long |= self.bytes + bytes > self.limits.bytes;
+        if self.too_long && self.is_strict {
+            return Err(ProtocolError::TooLong(self.limits.bytes));
+        }
         if !self.too_long {
             let Some(verdict) = self.find_room(bytes) else {
                 self.at = start;
@@ -413,19 +448,22 @@ impl Parser {
         self.claim.take(bytes)
     }
 
-    fn argument(&mut self, bytes: usize, missing: usize) -> Option<Step> {
+    fn argument(&mut self, bytes: usize, missing: usize) -> Result<Option<Step>, ProtocolError> {
         let here = self.unparsed();
         if here < bytes + 2 {
             // Doubling would copy a long argument once more.
             let missing = bytes + 2 - here;
             self.input.reserve(missing.min(AHEAD * here));
-            return None;
+            return Ok(None);
+        }
+        if self.is_strict && !self.input[self.at + bytes..].starts_with(b"\r\n") {
+            return Err(ProtocolError::NoEnd);
         }
         self.arguments.push(self.at..self.at + bytes);
         self.bytes += bytes;
         self.at += bytes + 2;
         let missing = missing - 1;
-        Some(Step::To(Progress::Length { missing }))
+        Ok(Some(Step::To(Progress::Length { missing })))
     }
 
     fn skip(&mut self, bytes: usize, missing: usize) -> Option<Step> {
