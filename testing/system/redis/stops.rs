@@ -134,13 +134,14 @@ impl Seen {
     }
 
     fn listen(&self, index: usize, connection: &mut Connection) -> RedisResult<()> {
-        cmd("SUBSCRIBE").arg(CHANNEL).exec(connection)?;
+        let mut connection = connection.as_pubsub();
+        connection.subscribe(CHANNEL)?;
         *self.messages[index].lock().unwrap() = Some(BTreeSet::new());
         connection.set_read_timeout(Some(Duration::from_millis(200)))?;
         while !self.stops.load(SeqCst) {
-            match connection.recv_response() {
+            match connection.get_message() {
                 Ok(message) => {
-                    let (_, _, job): (String, String, u64) = from_redis_value(message).unwrap();
+                    let job: u64 = message.get_payload().unwrap();
                     let mut messages = self.messages[index].lock().unwrap();
                     assert!(messages.as_mut().unwrap().insert(job), "{job} came twice");
                 }
