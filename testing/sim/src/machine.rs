@@ -219,6 +219,7 @@ impl Ledger {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StateMachine for Ledger {
     /// The ledger's numbers, and the store.
     type Snapshot = Joined<Vec<u8>, Kv>;
@@ -266,7 +267,8 @@ impl StateMachine for Ledger {
             op.to_mut()[0] -= LATER_OP;
         }
         if op.first() != Some(&PIPELINE_OP) || context.level >= ELAPSED {
-            reply.extend(self.store.change(|store| store.apply(context, &op)));
+            let op = Payload::from(&op[..]);
+            reply.extend(self.store.change(|store| store.apply_shared(context, &op)));
         }
         reply
     }
@@ -308,6 +310,16 @@ impl StateMachine for Ledger {
         let front = if self.is_of_front(op) { 0 } else { OP_FRONT };
         op.get(front..)
             .is_some_and(|op| self.store.look(|store| store.is_read(op)))
+    }
+
+    fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
+        let front = if self.is_of_front(op) { 0 } else { OP_FRONT };
+        op.get(front..)
+            .is_some_and(|op| self.store.look(|store| store.is_within(op, prefix)))
+    }
+
+    fn session_close_level(&self) -> Option<u32> {
+        self.store.look(|store| store.session_close_level())
     }
 
     fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
@@ -355,6 +367,9 @@ impl StateMachine for Ledger {
 
 impl CoreMachine for Ledger {
     fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        if self.is_of_front(op) {
+            return self.store.change(|store| store.apply_shared(context, op));
+        }
         self.apply(context, op)
     }
 
@@ -373,11 +388,10 @@ impl CoreMachine for Ledger {
     }
 
     fn classify(&self, op: &[u8]) -> OpClass {
-        OpClass {
-            is_urgent: self.is_of_front(op)
-                && self.store.look(|store| store.classify(op).is_urgent),
-            is_admin: false,
+        if !self.is_of_front(op) {
+            return OpClass::default();
         }
+        self.store.look(|store| store.classify(op))
     }
 
     fn needs_resolving(&self, op: &[u8]) -> bool {
@@ -411,7 +425,11 @@ impl CoreMachine for Ledger {
     }
 
     fn adaptive_from_level(&self) -> u32 {
-        0
+        match &self.store {
+            // The ledger's own levels aren't the store's.
+            Inner::Own(_) => 0,
+            Inner::Shared(store) => store.borrow().adaptive_from_level(),
+        }
     }
 
     fn credit(&self, _op_bytes: usize) -> Credit {
@@ -427,7 +445,7 @@ impl CoreMachine for Ledger {
     }
 
     fn empty_snapshot(&self) -> Joined<Vec<u8>, Kv> {
-        Default::default()
+        Joined::empty_with(self.store.look(|store| store.empty_snapshot()))
     }
 
     fn migrate_snapshot(&self, _: &[u8]) -> Result<Joined<Vec<u8>, Kv>, RestoreError> {

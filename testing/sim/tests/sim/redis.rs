@@ -310,6 +310,7 @@ impl Observer for Watched {
 #[test]
 fn the_clients_of_all_replicas_see_one_sequential_store() {
     run_seeds(60, run, &history::KINDS);
+    assert!(observed::SPOOL_READS.load(std::sync::atomic::Ordering::Relaxed) > 0);
 }
 
 #[cfg(not(electrode_mutations))]

@@ -1,11 +1,14 @@
 //! The shipped state machine, with a test's look at each op.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::io;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use electrode_redis_server::Machine;
 use electrode_sim::Store;
-use electrode_store::Kv;
+use electrode_store::{Kv, Spool};
 use electrode_vr::{
     Context, CoreMachine, Credit, OpClass, Payload, RestoreError, StateMachine, Step,
     StoredSettings,
@@ -25,7 +28,29 @@ pub(crate) trait Observer: 'static {
     ) -> Vec<u8>;
 }
 
+/// How often any replica has read a fetched state back from its file.
+pub(crate) static SPOOL_READS: AtomicU64 = AtomicU64::new(0);
+
+#[derive(Debug, Default)]
+struct File(Mutex<Vec<u8>>);
+
+impl Spool for File {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut file = self.0.lock().unwrap();
+        file.truncate(offset as usize);
+        file.extend(bytes);
+        Ok(())
+    }
+
+    fn read_at(&self, offset: u64, count: usize) -> io::Result<Vec<u8>> {
+        SPOOL_READS.fetch_add(1, Relaxed);
+        Ok(self.0.lock().unwrap()[offset as usize..][..count].to_vec())
+    }
+}
+
 pub(crate) struct Observed {
+    /// Whether the last state that it received went to a file.
+    has_spooled: Cell<bool>,
     machine: Machine,
     observer: Box<dyn Observer>,
 }
@@ -33,7 +58,11 @@ pub(crate) struct Observed {
 impl Observed {
     pub(crate) fn store(machine: Machine, observer: impl Observer) -> Store {
         let observer = Box::new(observer);
-        Rc::new(RefCell::new(Observed { machine, observer }))
+        Rc::new(RefCell::new(Observed {
+            has_spooled: Cell::new(false),
+            machine,
+            observer,
+        }))
     }
 }
 
@@ -167,7 +196,12 @@ impl CoreMachine for Observed {
         self.machine.credit(op_bytes)
     }
 
+    /// No state here is large enough for a file, so every second one gets one regardless.
     fn empty_snapshot(&self) -> Kv {
+        self.has_spooled.set(!self.has_spooled.get());
+        if self.has_spooled.get() {
+            return Kv::spooling(Arc::new(File::default()));
+        }
         self.machine.empty_snapshot()
     }
 
