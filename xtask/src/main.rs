@@ -95,6 +95,9 @@ struct Upgrade {}
 struct Figures {}
 
 fn main() -> ExitCode {
+    if let Some(error) = test::compiler::exec_if_wrapper() {
+        return exit(Err(error));
+    }
     // The simulator and the chaos runner parse their own arguments.
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next();

@@ -1,5 +1,6 @@
 //! `cargo xtask test` and `cargo xtask gate`: the tiers of tests.
 
+pub(crate) mod compiler;
 mod leftovers;
 mod programs;
 mod report;

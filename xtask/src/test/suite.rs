@@ -15,7 +15,7 @@ use electrode_testkit::setup::{self, Setup};
 
 use super::leftovers::{GRACE, Mark};
 use super::sandbox::Sandbox;
-use super::tiers;
+use super::{compiler, tiers};
 use crate::cargo::{Executable, cargo, executables, root, target};
 use crate::{FEATURES, TEST_TARGETS};
 
@@ -67,6 +67,7 @@ impl Suite {
     pub(super) fn build() -> Result<Vec<Suite>> {
         let mut command = cargo();
         command.args(["build", "--workspace"]);
+        compiler::wrap(&mut command)?;
         let built = executables(command.args(TEST_TARGETS).args(FEATURES))?;
         let tests = built.into_iter().filter(|built| built.is_test);
         tests.map(Suite::list).collect()
