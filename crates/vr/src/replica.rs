@@ -7,6 +7,7 @@
 //! would look like gaps.
 
 pub(crate) mod adaptive;
+mod divergence;
 mod durability;
 mod epochs;
 mod fast_path;
@@ -24,7 +25,6 @@ mod start;
 pub(crate) mod state_transfer;
 mod view_change;
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -42,13 +42,15 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::status::{Role, Snapshot, Status};
 
+use divergence::Integrity;
 use durability::Disk;
 pub use durability::stored;
 use durability::stored::StoredCheckpoint;
+use fast_path::Fast;
 pub use fast_path::delegation;
-use fast_path::{Fast, Held};
-use leadership::detector::Detector;
+use leadership::Leadership;
 use log::Log;
+use normal::early::Early;
 use normal::log_clock::LogClock;
 use normal::op_time::OpTime;
 use normal::requests::{Asker, Primary};
@@ -61,19 +63,14 @@ pub use reads::conflicts::Conflicts;
 pub use reads::holder::Leased;
 use sessions::client_table::ClientTable;
 use sessions::registrations::Registrations;
-use start::FirstStart;
-use start::meeting::Meeting;
-use start::recovery::Recovering;
+use start::Startup;
 pub use start::saved;
 pub use state_transfer::arriving::Arriving;
 use state_transfer::checkpoint::Checkpoint;
-use state_transfer::divergence::Comparison;
 use state_transfer::fetcher::Fetcher;
 use state_transfer::kept::Checkpoints;
 use state_transfer::lag::Lag;
-use state_transfer::outvoted::OutvotedFile;
-use state_transfer::reader::Reader;
-use state_transfer::repair::Repairs;
+use state_transfer::reader::Readers;
 use view_change::ViewChange;
 pub use view_change::sent_away;
 use view_change::sent_away::SentAway;
@@ -120,7 +117,6 @@ pub struct Replica<'m> {
     log: Log,
     /// How much of the log is on disk. Unused in memory mode.
     disk: Disk,
-    speed: leadership::slow_disks::DiskSpeed,
     adaptive: adaptive::Adaptive,
     commit: OpNumber,
     /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
@@ -133,36 +129,25 @@ pub struct Replica<'m> {
     registrations: Registrations,
     checkpoints: Checkpoints,
     aging: state_transfer::retention::Aging,
-    /// An operator's tool that reads the state.
-    reader: Option<Reader>,
-    log_readers: state_transfer::log_readers::LogReaders,
+    readers: Readers,
     peers: Vec<Peer>,
     primary: Primary,
     reads: BackupReads,
     binding: Binding,
-    read_counts: ReadCounts,
     /// Whether its process is about to end.
     is_stopping: bool,
     /// Whether it asks for no receipts, in any view that it leads.
     declines_receipts: bool,
     /// Clients that were told to ask elsewhere.
     sent_away: SentAway,
-    /// Prepares that wait for the ones before them, by first op; at most all that can be in flight.
-    early: BTreeMap<OpNumber, Held>,
+    early: Early,
     view_change: ViewChange,
-    detector: Detector,
-    contact: leadership::contact::Contact,
+    leadership: Leadership,
     fetcher: Fetcher,
     lag: Lag,
-    comparison: Comparison,
-    outvoted_file: OutvotedFile,
-    repairs: Repairs,
-    recovery: Recovering,
-    first_start: FirstStart,
-    meeting: Meeting,
+    integrity: Integrity,
+    startup: Startup,
     fast: Fast,
-    /// How often this replica resigned for want of progress since it last made any.
-    abdications: u32,
     /// Last normal view, promised view and commit number so far. None of them may ever fall.
     floor: (View, View, OpNumber),
 }
@@ -214,7 +199,6 @@ impl<'m> Replica<'m> {
             last_normal: View(0),
             log: Log::starting_after(OpNumber(0), Digest(0)),
             disk: Disk::default(),
-            speed: Default::default(),
             adaptive: Default::default(),
             commit: OpNumber(0),
             learned_commit: OpNumber(0),
@@ -224,30 +208,22 @@ impl<'m> Replica<'m> {
             registrations: Registrations::default(),
             checkpoints: Checkpoints::default(),
             aging: state_transfer::retention::Aging::default(),
-            reader: None,
-            log_readers: Default::default(),
+            readers: Readers::default(),
             peers: members.each(Peer::default()),
             primary: Primary::default(),
             reads: BackupReads::default(),
             binding: Binding::default(),
-            read_counts: ReadCounts::default(),
             is_stopping: false,
             declines_receipts: false,
             sent_away: SentAway::default(),
-            early: BTreeMap::new(),
+            early: Early::default(),
             view_change: ViewChange::new(members),
-            detector: Detector::default(),
-            contact: leadership::contact::Contact::default(),
+            leadership: Leadership::default(),
             fetcher: Fetcher::default(),
             lag: Lag::default(),
-            comparison: Comparison::default(),
-            outvoted_file: OutvotedFile::default(),
-            repairs: Repairs::new(),
-            recovery: Recovering::new(members),
-            first_start: FirstStart::new(start, now),
-            meeting: Meeting::new(members, config.terms.as_ref()),
+            integrity: Integrity::default(),
+            startup: Startup::new(start, members, &config, now),
             fast: Fast::Disarmed,
-            abdications: 0,
             floor: (View(0), promise.view, OpNumber(0)),
             config,
         };
@@ -260,7 +236,8 @@ impl<'m> Replica<'m> {
             replica.status = Status::Recovering;
             replica.begin_recovery();
         }
-        replica.first_start.nonce = replica.fresh_nonce();
+        let nonce = replica.fresh_nonce();
+        replica.startup.name_process(nonce);
         replica
     }
 
@@ -293,8 +270,8 @@ impl<'m> Replica<'m> {
     #[must_use]
     pub fn deadline(&self) -> Time {
         let own = match self.status {
-            Status::Starting => Some(self.first_start.again_at),
-            Status::Recovering => Some(self.recovery.again_at),
+            Status::Starting => Some(self.startup.first_start_deadline()),
+            Status::Recovering => Some(self.startup.recovery_deadline()),
             Status::ViewChange => Some(self.view_change.deadline()),
             Status::Normal if self.is_primary() => self.primary_deadline(),
             Status::Normal => Some(self.doubt_deadline()),
@@ -308,7 +285,7 @@ impl<'m> Replica<'m> {
         // Traffic puts the other timers off, for ever if all goes well.
         let period = TICK_PERIOD * if kept(Rule::TickEverySecond) { 1 } else { 3600 };
         let regular = self.op_time.told_at.plus(period);
-        let (repairs, poll) = (self.repairs.deadline(), self.poll_deadline());
+        let (repairs, poll) = (self.integrity.deadline(), self.poll_deadline());
         let first = Time::earliest(&[
             own,
             transfer,
@@ -354,9 +331,9 @@ impl<'m> Replica<'m> {
             resigned: self.primary.resigned.is_some(),
             disk_hangs: self.disk.hangs,
             refused_by_disk: self.disk.refused,
-            divergence: self.comparison.found.clone(),
-            divergences: self.comparison.count,
-            repairs: self.repairs.count,
+            divergence: self.integrity.divergence().cloned(),
+            divergences: self.integrity.divergences(),
+            repairs: self.integrity.repairs(),
             reason: self.reason(),
             peers: self
                 .peers
@@ -458,7 +435,7 @@ impl<'m> Replica<'m> {
             }
             Input::FastPath(event) => self.on_fast_path(event),
             Input::Persisted { view, op } => self.on_persisted(view, op),
-            Input::OutvotedSaved => self.outvoted_file.on_saved(),
+            Input::OutvotedSaved => self.integrity.on_saved(),
             Input::WriteDeferred => self.write_deferred(),
             Input::HandOver => self.on_hand_over(),
             Input::Disk { hangs } => self.on_disk_hangs(hangs),
@@ -546,7 +523,7 @@ impl<'m> Replica<'m> {
             Message::GetState(question) => self.on_get_state(from, question),
             Message::GetCheckpoint(question) => self.on_get_checkpoint(from, question),
             Message::NewState(answer) => self.on_new_state(from, answer),
-            Message::CheckpointChunk(chunk) if self.repairs.asked_with(chunk.nonce) => {
+            Message::CheckpointChunk(chunk) if self.integrity.expects(chunk.nonce) => {
                 self.on_repair_chunk(from, chunk);
             }
             Message::CheckpointChunk(chunk) => self.on_checkpoint_chunk(from, chunk),
@@ -652,7 +629,7 @@ impl<'m> Replica<'m> {
         self.last_normal = view;
         self.binding.enter_view();
         (self.disk.is_unverified, self.disk.verified_at) = (false, None);
-        if self.outvoted_file.lost.take().is_some() {
+        if self.integrity.enter_view() {
             self.disk.committed = None;
         }
         // This log is the view's, so no older state has to be fetched any more.
@@ -803,10 +780,7 @@ impl<'m> Replica<'m> {
             "a group of one committed what its disk hasn't"
         );
         assert!(self.primary.within(limits), "a queue is beyond its limit");
-        assert!(
-            self.early.len() <= limits.early_chunks().max(limits.widest_window()),
-            "too many early Prepares"
-        );
+        assert!(self.early.is_within(limits), "too many early Prepares");
         assert!(self.table.len() <= limits.sessions, "too many sessions");
         let executed = commit.0 - self.log.base().0;
         assert!(

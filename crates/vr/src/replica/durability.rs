@@ -12,7 +12,6 @@ use alloc::sync::Arc;
 
 use super::Replica;
 use super::adaptive::DirtyFlag;
-use super::start::recovery::Recovering;
 use super::start::saved::SavedState;
 use super::state_transfer::checkpoint::{Checkpoint, empty_content};
 use crate::any_machine::AnyMachine;
@@ -148,7 +147,7 @@ impl<'m> Replica<'m> {
         let mut replica = Replica::new(config, Start::Recover(promise), machine, now, entropy);
         let successor = saved.tail.successor.clone();
         if let Err(error) = saved.into_stored().and_then(|stored| replica.load(stored)) {
-            replica.recovery.warning = Some(alloc::format!(
+            replica.startup.explain_recovery(alloc::format!(
                 "the state that was saved at the last stop can't be used: {error}. This replica recovers from the others"
             ));
             return replica;
@@ -244,7 +243,7 @@ impl<'m> Replica<'m> {
         })?;
         self.disk.replays = false;
         self.op_time.saw(self.clock.time(), self.now);
-        self.comparison.forget_samples();
+        self.integrity.on_state_replaced();
         // The checkpoint that the settings require may still be missing.
         let is_missing = checkpointed < self.settings_since();
         (self.checkpoints).count_from(if is_missing {
@@ -266,12 +265,11 @@ impl<'m> Replica<'m> {
             !self.disk.is_unverified && self.last_normal == view && !self.members.leads(view);
         if !follows && !self.may_vote() {
             // A lease may still rely on the earlier process: as a backup, or as the primary that granted it.
-            self.recovery.again_at = self.binding.until();
-            return;
+            return self.startup.wait_until(self.binding.until());
         }
         self.disk.resuming = false;
         self.lag.fall_behind();
-        self.recovery = Recovering::new(self.members);
+        self.startup.end_recovery(self.members);
         if core::mem::take(&mut self.disk.stopped) {
             // In disk mode the log takes the place of the file.
             if self.commit > OpNumber(0) {

@@ -14,8 +14,6 @@ use alloc::vec::Vec;
 
 use super::fast_path::AfterFence;
 use super::normal::requests::Asker;
-use super::start::meeting::Meeting;
-use super::start::recovery::Recovering;
 use super::{Peer, Replica};
 use crate::effect::Write;
 use crate::epoch::{Epoch, GroupReply, Member, Standing, Wish};
@@ -419,10 +417,7 @@ impl Replica<'_> {
                 (self.peers[index].joined, self.peers[index].unanswered) = (false, None);
             }
         }
-        self.recovery = Recovering::new(self.members);
-        let met = self.meeting.over && self.status != Status::Starting;
-        self.meeting = Meeting::new(self.members, self.config.terms.as_ref());
-        self.meeting.over |= met;
+        (self.startup).on_new_members(self.members, &self.config, self.status);
         self.successor = None;
         self.epoch = epoch;
     }
@@ -551,7 +546,7 @@ impl Replica<'_> {
         let last = first.0 + epoch.members.len() as u64;
         let view = View(view.0.min(last));
         match self.status {
-            Status::Starting if !self.first_start.may_join() => {}
+            Status::Starting if !self.startup.may_join() => {}
             Status::Starting if epoch.is_founding() => self.await_bootstrap(group, epoch),
             Status::Starting => {
                 self.learn_epoch(epoch);

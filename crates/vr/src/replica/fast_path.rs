@@ -114,7 +114,7 @@ impl Replica<'_> {
         if core::mem::replace(&mut self.config.fast_path, true) {
             return;
         }
-        self.detector.forget_jitter();
+        self.leadership.on_fast_path_attached();
         let fenced = match self.status {
             Status::Normal if self.is_primary() => self.primary.resigned.is_some(),
             Status::Normal => self.over_soft_limit(),

@@ -47,16 +47,17 @@ impl Replica<'_> {
         self.checkpoints.forget_time();
         self.fetched_to = OpNumber(0);
         self.primary.commits = Default::default();
-        (self.speed, self.primary.has_backups) = (Default::default(), true);
+        (self.leadership, self.primary.has_backups) = (Default::default(), true);
         self.lag = Default::default();
         (self.primary.pace, self.primary.decided_at) = (None, PRESENT);
-        (self.comparison, self.primary.window, self.contact) = Default::default();
+        self.primary.window = Default::default();
+        self.integrity.forget_time();
         self.primary.heartbeat_at = soon;
         self.primary.start_view_at = soon;
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);
         (self.primary.sign, self.primary.excused) = (LifeSign(0), false);
         (self.primary.changed, self.primary.announced) = Default::default();
-        (self.detector, self.read_counts) = Default::default();
+        self.reads.counts = Default::default();
         self.primary.lease_until = Time(0);
         if let Some(resigned) = &mut self.primary.resigned {
             resigned.until = patience;
@@ -70,11 +71,8 @@ impl Replica<'_> {
         (change.asked, change.failed) = (0, 0);
         change.doubt = Doubt::unanswered();
         self.fetcher.forget_time(soon);
-        self.recovery.again_at = soon;
-        (self.recovery.rounds, self.recovery.warned) = (self.recovery.rounds.min(1), false);
-        self.first_start.again_at = soon;
-        self.first_start.rumour = self.first_start.rumour.map(|(group, _)| (group, PRESENT));
-        (self.binding, self.abdications) = Default::default();
+        self.startup.forget_time(PRESENT, soon);
+        self.binding = Default::default();
         self.registrations = Registrations::default();
         if self.config.is_adaptive() {
             self.forget_sync_times(soon);
@@ -124,7 +122,7 @@ impl Replica<'_> {
     /// Gives other nonces to the open questions, which [`Replica::open_nonces`] tells. The one for
     /// a transfer is used only if there is a transfer.
     pub fn rename_questions(&mut self, recovery: Nonce, transfer: Nonce) {
-        self.recovery.nonce = recovery;
+        self.startup.rename_recovery(recovery);
         if let Some(open) = &mut self.fetcher.transfer {
             open.nonce = transfer;
         }
@@ -139,6 +137,6 @@ impl Replica<'_> {
             .transfer
             .as_ref()
             .map(|transfer| transfer.nonce);
-        (self.recovery.nonce, transfer)
+        (self.startup.recovery_nonce(), transfer)
     }
 }

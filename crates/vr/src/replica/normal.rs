@@ -1,6 +1,7 @@
 //! Normal operation (VR Revisited, section 4.1): the primary orders, the backups follow, both
 //! execute in order.
 
+pub(super) mod early;
 pub(crate) mod log_clock;
 pub(super) mod op_time;
 pub(super) mod requests;
@@ -18,7 +19,6 @@ use super::reads::grants::Grants;
 use super::scripts::resolving::Pauses;
 use super::sessions::client_table::Bounds;
 use crate::MAX_REPLICAS;
-use crate::config::WINDOW_BYTES;
 use crate::effect::FastPathCommand;
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{Commit, Entry, Prepare, PrepareOk, Reply};
@@ -546,42 +546,16 @@ impl Replica<'_> {
         }
     }
 
-    /// Keeps a Prepare until the ones before it are here. When there are too many, the last ones
-    /// are dropped.
+    /// Keeps a Prepare until the ones before it are here.
     pub(super) fn hold_early(&mut self, held: Held) {
-        let known = self
-            .early
-            .get(&held.prepare.first)
-            .map_or(0, |old| old.prepare.entries.len());
-        if held.prepare.entries.len() >= known {
-            self.early.insert(held.prepare.first, held);
-        }
-        // The source doesn't send a chunk again, so one that is dropped costs a retry timeout.
-        let most = match self.early.values().any(|it| it.transferred) {
-            true => self.config.limits.early_chunks(),
-            false => self.config.limits.window,
-        };
-        while self.early.len() > most && !self.holds_one_wide_window(most) {
-            self.early.pop_last();
-        }
-    }
-
-    /// Whether the held Prepares may be those of a long link, with no more than so many short ones.
-    fn holds_one_wide_window(&self, most: usize) -> bool {
-        let limits = &self.config.limits;
-        let lengths = || self.early.values().map(|it| op_bytes(&it.prepare.entries));
-        self.early.len() <= limits.widest_window()
-            && lengths().filter(|it| *it <= limits.batch_bytes).count() <= most
-            && lengths().sum::<usize>() <= WINDOW_BYTES.min(self.retained_bytes().0)
+        let mut early = core::mem::take(&mut self.early);
+        early.hold(held, &self.config.limits, || self.retained_bytes().0);
+        self.early = early;
     }
 
     /// Appends the held Prepares that have no gap before them, and asks for the missing ops.
     pub(super) fn append_early(&mut self) {
-        while let Some(entry) = self.early.first_entry() {
-            if *entry.key() > self.log.op().next() && kept(Rule::NoGap) {
-                break;
-            }
-            let held = entry.remove();
+        while let Some(held) = self.early.take_next(self.log.op()) {
             let last = held.prepare.last();
             let committed = held.prepare.commit.min(last);
             if last.0 > self.commit.max(committed).0 + self.config.limits.uncommitted() {

@@ -15,9 +15,9 @@
 //! from the start: with fewer, a failure could leave a majority that knows nothing of it. So they
 //! compare it with their settings.
 
-pub(super) mod meeting;
+mod meeting;
 pub(super) mod old_copy;
-pub(super) mod recovery;
+mod recovery;
 pub mod saved;
 
 use alloc::string::String;
@@ -34,12 +34,15 @@ use crate::config::{Config, Start};
 use crate::effect::Write;
 use crate::epoch::Epoch;
 use crate::ids::{Digest, GroupId, Nonce, OpNumber, ReplicaId, Time, View};
+use crate::members::Members;
 use crate::message::Entry;
 use crate::message::{Bootstrap, Hello, HelloOk};
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
 use crate::status::Status;
 use crate::terms::{BEGINS_WITH, FIRST_LEVEL, Terms};
+use meeting::Meeting;
+use recovery::Recovering;
 use saved::{SavedState, Tail};
 
 /// For how many retries a new replica waits for its Bootstrap after another one said that there is
@@ -52,11 +55,90 @@ const GRACE: u64 = 10;
 /// if they have no quorum and their pre-votes have backed off.
 const LISTEN: u64 = 1_200_000_000;
 
+/// A replica's way from the start of its process into its group. The rest of the core sees only these methods.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Startup {
+    first_start: FirstStart,
+    meeting: Meeting,
+    recovery: Recovering,
+}
+
+impl Startup {
+    pub(super) fn new(start: Start, members: Members, config: &Config, now: Time) -> Startup {
+        Startup {
+            first_start: FirstStart::new(start, now),
+            meeting: Meeting::new(members, config.terms.as_ref()),
+            recovery: Recovering::new(members),
+        }
+    }
+
+    /// Sets the nonce by which the others tell this process from the replica's earlier ones.
+    pub(super) fn name_process(&mut self, nonce: Nonce) {
+        self.first_start.nonce = nonce;
+    }
+
+    /// When the requests of a replica at its first start are repeated.
+    pub(super) fn first_start_deadline(&self) -> Time {
+        self.first_start.again_at
+    }
+
+    /// The same for any later start.
+    pub(super) fn recovery_deadline(&self) -> Time {
+        self.recovery.again_at
+    }
+
+    /// A replica with a log has nothing to do before this time.
+    pub(super) fn wait_until(&mut self, time: Time) {
+        self.recovery.again_at = time;
+    }
+
+    /// Says why the replica has to recover. Its first tick logs that.
+    pub(super) fn explain_recovery(&mut self, warning: String) {
+        self.recovery.warning = Some(warning);
+    }
+
+    /// The replica has a state.
+    pub(super) fn end_recovery(&mut self, members: Members) {
+        self.recovery = Recovering::new(members);
+    }
+
+    /// Whether a new replica may turn out to belong to a group that works already.
+    pub(super) fn may_join(&self) -> bool {
+        self.first_start.may_join()
+    }
+
+    /// The group has other members, so earlier replies don't count. A replica that has met its group doesn't do so again.
+    pub(super) fn on_new_members(&mut self, members: Members, config: &Config, status: Status) {
+        let has_met = self.meeting.over && status != Status::Starting;
+        self.meeting = Meeting::new(members, config.terms.as_ref());
+        self.meeting.over |= has_met;
+        self.recovery = Recovering::new(members);
+    }
+
+    /// The nonce of the open Recovery, which the exhaustive search reads and replaces.
+    pub(super) fn recovery_nonce(&self) -> Nonce {
+        self.recovery.nonce
+    }
+
+    pub(super) fn rename_recovery(&mut self, nonce: Nonce) {
+        self.recovery.nonce = nonce;
+    }
+
+    /// For the exhaustive search: everything has happened `now`, and requests are repeated at `again_at`.
+    pub(super) fn forget_time(&mut self, now: Time, again_at: Time) {
+        self.recovery.again_at = again_at;
+        self.recovery.rounds = self.recovery.rounds.min(1);
+        self.recovery.warned = false;
+        self.first_start.again_at = again_at;
+        self.first_start.rumour = self.first_start.rumour.map(|(group, _)| (group, now));
+    }
+}
+
 /// A replica before its group is known.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct FirstStart {
+struct FirstStart {
     explicit: bool,
-    pub(super) nonce: Nonce,
+    nonce: Nonce,
     /// The replicas that answered that they are new as well.
     new: ReplicaSet,
     /// The replicas that are in a group, and have no Bootstrap for this one.
@@ -64,8 +146,8 @@ pub(super) struct FirstStart {
     /// The epoch in which that group began, if it is still in it.
     founding: Option<Arc<Epoch>>,
     /// A group that another replica named, and since when.
-    pub(super) rumour: Option<(GroupId, Time)>,
-    pub(super) again_at: Time,
+    rumour: Option<(GroupId, Time)>,
+    again_at: Time,
     /// When it first could have started a group of one.
     listens_since: Option<Time>,
     /// The checkpoint that the group begins with: its op, and the digest of its content.
@@ -73,7 +155,7 @@ pub(super) struct FirstStart {
 }
 
 impl FirstStart {
-    pub(super) fn new(start: Start, now: Time) -> FirstStart {
+    fn new(start: Start, now: Time) -> FirstStart {
         FirstStart {
             explicit: matches!(start, Start::Bootstrap(_)),
             nonce: Nonce(0),
@@ -88,7 +170,7 @@ impl FirstStart {
     }
 
     /// Adds the state that the group begins with to these settings.
-    pub(super) fn with_beginning(&self, terms: Terms) -> Terms {
+    fn with_beginning(&self, terms: Terms) -> Terms {
         match self.saved {
             Some((op, digest)) => {
                 // Releases that don't raise the numbers (rule 32) word it differently, and so start
@@ -105,7 +187,7 @@ impl FirstStart {
 
     /// Whether this replica may turn out to belong to a group that works already. One that brings a
     /// state doesn't drop it for another group's.
-    pub(super) fn may_join(&self) -> bool {
+    fn may_join(&self) -> bool {
         !self.explicit && self.saved.is_none()
     }
 }
@@ -176,31 +258,35 @@ impl<'m> Replica<'m> {
             replica.checkpoints.clear();
         }
         replica.clock.restored();
-        replica.first_start.saved = Some(name);
+        replica.startup.first_start.saved = Some(name);
         Ok(replica)
     }
 
     pub(super) fn tick_starting(&mut self) {
-        if self.now < self.first_start.again_at {
+        if self.now < self.startup.first_start.again_at {
             return;
         }
         let retry = self.config.timing.retry;
-        self.first_start.again_at = self.now.plus(self.jittered(retry));
-        if self.first_start.explicit {
+        self.startup.first_start.again_at = self.now.plus(self.jittered(retry));
+        if self.startup.first_start.explicit {
             return self.begin_group(self.group, self.terms().founding_level());
         }
-        if let Some((group, since)) = self.first_start.rumour
-            && self.first_start.may_join()
+        if let Some((group, since)) = self.startup.first_start.rumour
+            && self.startup.first_start.may_join()
             && (since.plus(retry.saturating_mul(GRACE)) <= self.now || self.gets_no_bootstrap())
         {
-            if let Some(epoch) = self.first_start.founding.take() {
+            if let Some(epoch) = self.startup.first_start.founding.take() {
                 self.learn_epoch(epoch);
             }
             return self.recover_into(group);
         }
         if self.members.is_alone() {
-            if self.first_start.may_join() && self.config.terms.is_some() {
-                let since = *self.first_start.listens_since.get_or_insert(self.now);
+            if self.startup.first_start.may_join() && self.config.terms.is_some() {
+                let since = *self
+                    .startup
+                    .first_start
+                    .listens_since
+                    .get_or_insert(self.now);
                 // If this replica led, the others are silent for an election timeout.
                 let listen = LISTEN.max(2 * self.config.timing.view_change);
                 if self.now < since.plus(listen) {
@@ -215,19 +301,25 @@ impl<'m> Replica<'m> {
 
     /// A new replica has learned the epoch in which a group began. Its Bootstrap may still come.
     pub(super) fn await_bootstrap(&mut self, group: GroupId, epoch: Arc<Epoch>) {
-        self.first_start.rumour.get_or_insert((group, self.now));
-        self.first_start.founding = Some(epoch);
+        self.startup
+            .first_start
+            .rumour
+            .get_or_insert((group, self.now));
+        self.startup.first_start.founding = Some(epoch);
     }
 
     fn gets_no_bootstrap(&self) -> bool {
-        let start = &self.first_start;
+        let start = &self.startup.first_start;
         start.founding.is_some() && self.others().all(|other| start.in_group.contains(other))
     }
 
     /// The Bootstrap for a new replica. It has the addresses, since the receiver takes the members from its
     /// own configuration.
     fn bootstrap(&self, nonce: Nonce) -> Bootstrap {
-        let mut terms = self.first_start.with_beginning(self.terms_with_addresses());
+        let mut terms = self
+            .startup
+            .first_start
+            .with_beginning(self.terms_with_addresses());
         if self.epoch.level() > 0 {
             terms = terms.with(FIRST_LEVEL, self.epoch.level());
         }
@@ -257,8 +349,8 @@ impl<'m> Replica<'m> {
         // again with another nonce has lost its state. After a change of the members the group isn't
         // new any more.
         let begins = self.epoch.is_founding();
-        let admits = begins && self.first_start.explicit && self.status != Status::Starting;
-        let undecided = self.status == Status::Starting && !self.first_start.explicit;
+        let admits = begins && self.startup.first_start.explicit && self.status != Status::Starting;
+        let undecided = self.status == Status::Starting && !self.startup.first_start.explicit;
         let group = if undecided { GroupId(0) } else { self.group };
         let peer = &mut self.peers[from.index()];
         (peer.hello, peer.founding_level) = (Some(nonce), hello.terms.founding_level());
@@ -293,9 +385,9 @@ impl<'m> Replica<'m> {
             view,
             past,
         } = answer;
-        let starts = self.status == Status::Starting && !self.first_start.explicit;
+        let starts = self.status == Status::Starting && !self.startup.first_start.explicit;
         let asked = starts || self.status == Status::Recovering;
-        if nonce != self.first_start.nonce {
+        if nonce != self.startup.first_start.nonce {
             return self.ignore_hello_ok();
         }
         if !asked {
@@ -313,19 +405,22 @@ impl<'m> Replica<'m> {
             return self.on_met(past);
         }
         if group == GroupId(0) {
-            self.first_start.new.insert(from);
+            self.startup.first_start.new.insert(from);
             return self.name_group_if_all_are_new();
         }
-        self.first_start.in_group.insert(from);
+        self.startup.first_start.in_group.insert(from);
         // The group may be new, and the Bootstrap of the replica that began it may have been lost.
-        self.first_start.rumour.get_or_insert((group, self.now));
+        self.startup
+            .first_start
+            .rumour
+            .get_or_insert((group, self.now));
     }
 
     fn name_group_if_all_are_new(&mut self) {
         let first = self.status == Status::Starting
-            && !self.first_start.explicit
+            && !self.startup.first_start.explicit
             && self.members.leads(View(0));
-        let new = self.first_start.new;
+        let new = self.startup.first_start.new;
         let known =
             |other: ReplicaId| new.contains(other) && self.peers[other.index()].hello.is_some();
         if first && self.others().all(known) {
@@ -360,8 +455,8 @@ impl<'m> Replica<'m> {
             group,
             terms,
         } = bootstrap;
-        let asked = self.status == Status::Starting && !self.first_start.explicit;
-        if !asked || nonce != self.first_start.nonce || group == GroupId(0) {
+        let asked = self.status == Status::Starting && !self.startup.first_start.explicit;
+        if !asked || nonce != self.startup.first_start.nonce || group == GroupId(0) {
             return self.ignore_bootstrap();
         }
         // The sender of a Bootstrap is normal in view 0.
@@ -376,7 +471,7 @@ impl<'m> Replica<'m> {
         self.group = group;
         // A later start knows by the promise that there was a group, and then looks for the log. So
         // the log is written first, after the state that it follows.
-        if self.first_start.saved.is_some() {
+        if self.startup.first_start.saved.is_some() {
             self.write_checkpoint(Write::Installed);
         }
         self.write_entered();
@@ -408,9 +503,9 @@ impl<'m> Replica<'m> {
     }
 
     pub(super) fn starting_reason(&self) -> String {
-        let (new, all) = (self.first_start.new.len(), self.others().count());
-        match self.first_start.rumour {
-            Some((group, _)) if self.first_start.saved.is_some() => alloc::format!(
+        let (new, all) = (self.startup.first_start.new.len(), self.others().count());
+        match self.startup.first_start.rumour {
+            Some((group, _)) if self.startup.first_start.saved.is_some() => alloc::format!(
                 "first start with a saved state: another replica is in a group ({:016x}) already. Stop it and give it \
                  the saved state, too; or remove the saved state here, and this replica joins that group",
                 group.0

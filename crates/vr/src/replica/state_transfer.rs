@@ -11,16 +11,13 @@
 
 pub(super) mod arriving;
 pub(super) mod checkpoint;
-pub(super) mod divergence;
 pub(super) mod fetcher;
 pub(super) mod follower;
 pub(super) mod kept;
 pub(super) mod lag;
 pub(crate) mod log_readers;
-pub(super) mod outvoted;
 pub(super) mod pacing;
 pub(super) mod reader;
-pub(super) mod repair;
 pub(crate) mod retention;
 pub(super) mod state_source;
 

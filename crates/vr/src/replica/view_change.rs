@@ -256,7 +256,7 @@ impl Replica<'_> {
         if self.now >= self.view_change.give_up_at {
             if self.is_stranded() {
                 // No primary of this view has sent the heartbeat that brought this replica here.
-                self.detector.forget_heartbeats();
+                self.leadership.forget_heartbeats();
                 return self.vote(self.promised);
             }
             self.ask_pre_vote();
@@ -306,8 +306,8 @@ impl Replica<'_> {
     fn send_do_view_change(&mut self) {
         let to = self.members.primary(self.view);
         // Its commit number would keep a group that has lost ops from starting any view.
-        let lost = self.outvoted_file.lost;
-        let abstains = lost.is_some_and(|(op, _)| op <= self.commit);
+        let lost = self.integrity.lost_op();
+        let abstains = lost.is_some_and(|op| op <= self.commit);
         if self.view_change.announced && to != self.members.own() && !abstains {
             self.out.send(to, self.own_vote());
         }

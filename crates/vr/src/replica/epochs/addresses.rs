@@ -33,7 +33,7 @@ impl Replica<'_> {
     pub fn reply_to_outsider(&self, group: GroupId, epoch: u32) -> Option<Message> {
         if self.status == Status::Starting {
             // A group that has changed its members counts this replica as one of them.
-            let asks = self.first_start.may_join() && group != GroupId(0) && epoch > 0;
+            let asks = self.startup.may_join() && group != GroupId(0) && epoch > 0;
             return asks.then(|| self.hello().into());
         }
         let tells = group == self.group && self.epoch.number > 0 && epoch <= self.epoch.number;

@@ -33,7 +33,7 @@ struct Jitter {
 
 /// A replica's failure detector.
 #[derive(Clone, Copy, Debug, Default, Hash)]
-pub(in crate::replica) struct Detector {
+pub(super) struct Detector {
     heartbeats: Option<Heartbeats>,
     jitter: Jitter,
 }
@@ -42,7 +42,7 @@ impl Detector {
     /// Takes a heartbeat of the primary of `view`. Returns whether it shows that this primary has been alive
     /// since its last one, and not too long ago. The first of a view always does, and the delays of later
     /// ones are compared with its delay.
-    pub(in crate::replica) fn on_heartbeat(
+    pub(super) fn on_heartbeat(
         &mut self,
         view: View,
         number: LifeSign,
@@ -71,20 +71,20 @@ impl Detector {
     }
 
     /// The highest number from the primary of this view, which a backup echoes.
-    pub(in crate::replica) fn echo(&self, view: View) -> LifeSign {
+    pub(super) fn echo(&self, view: View) -> LifeSign {
         let heartbeats = self.heartbeats.filter(|known| known.view == view);
         heartbeats.map_or(LifeSign(0), |known| known.latest)
     }
 
     /// The next heartbeat is the first of its view again.
-    pub(in crate::replica) fn forget_heartbeats(&mut self) {
+    pub(super) fn forget_heartbeats(&mut self) {
         self.heartbeats = None;
     }
 
     /// The election timeout: `Timing::view_change`. Without a fast path no kernel replies for a process, so it is
     /// twice the longest silence that ended lately, if that is more, and at most `Timing::starved`. The learned
     /// part shrinks evenly.
-    pub(in crate::replica) fn timeout(&self, now: Time, config: &Config) -> u64 {
+    pub(super) fn timeout(&self, now: Time, config: &Config) -> u64 {
         let timing = &config.timing;
         let least = timing.view_change;
         let most = timing.starved.max(least);
@@ -100,7 +100,7 @@ impl Detector {
 
     /// Learns from the silence of a replica that turned out to be alive. One longer than `Timing::starved` was
     /// no jitter.
-    pub(in crate::replica) fn learn_silence(&mut self, silence: u64, now: Time, config: &Config) {
+    pub(super) fn learn_silence(&mut self, silence: u64, now: Time, config: &Config) {
         let is_jitter = !config.fast_path && silence <= config.timing.starved;
         if is_jitter && silence.saturating_mul(2) > self.timeout(now, config) {
             self.jitter = Jitter { silence, at: now };
@@ -108,7 +108,7 @@ impl Detector {
     }
 
     /// Returns to the configured timeout.
-    pub(in crate::replica) fn forget_jitter(&mut self) {
+    pub(super) fn forget_jitter(&mut self) {
         self.jitter = Jitter::default();
     }
 }

@@ -53,7 +53,7 @@ impl Doubt {
 impl Replica<'_> {
     /// How long a replica may be silent before it is doubted.
     pub(in crate::replica) fn patience(&self) -> u64 {
-        self.detector.timeout(self.now, &self.config)
+        self.leadership.detector.timeout(self.now, &self.config)
     }
 
     /// When a backup has to look at its doubt again.

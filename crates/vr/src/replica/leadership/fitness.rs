@@ -83,9 +83,9 @@ impl Replica<'_> {
             true => self.now,
             false => self.primary.heartbeat_at,
         };
-        let waits_since = self.speed.own.since().unwrap_or_default();
+        let waits_since = self.leadership.speed.own.since().unwrap_or_default();
         let late_at = late_at.max(waits_since.plus(self.disk_allowance_ns()));
-        Some(match self.abdications {
+        Some(match self.leadership.abdications {
             0 => late_at,
             _ => late_at.max(self.primary.since.plus(self.patience_for_progress())),
         })
@@ -105,14 +105,14 @@ impl Replica<'_> {
         let Some(why) = self.unfit().filter(|_| may) else {
             return false;
         };
-        self.abdications = self.abdications.saturating_add(1);
+        self.leadership.abdications = self.leadership.abdications.saturating_add(1);
         self.resign(why);
         true
     }
 
     fn patience_for_progress(&self) -> u64 {
         let patience = self.config.timing.view_change.saturating_mul(UNDECIDED);
-        patience << self.abdications.min(MAX_DOUBLINGS)
+        patience << self.leadership.abdications.min(MAX_DOUBLINGS)
     }
 
     /// When a primary has to have decided its oldest op. A primary that hears too few backups
@@ -129,7 +129,7 @@ impl Replica<'_> {
         let since = oldest.begun.max(self.primary.decided_at);
         let on_the_link = NS_PER_BYTE.saturating_mul(oldest.bytes as u64);
         let since = since
-            .max(self.speed.writing_until)
+            .max(self.leadership.speed.writing_until)
             .plus(self.disk_allowance_ns());
         Some(since.plus(self.patience_for_progress()).plus(on_the_link))
     }
@@ -139,7 +139,7 @@ impl Replica<'_> {
     pub(in crate::replica) fn progressed(&mut self) {
         let late = self.status == Status::Normal && (self.disk.hangs || self.disk_is_late());
         if !late {
-            self.abdications = 0;
+            self.leadership.abdications = 0;
         }
     }
 

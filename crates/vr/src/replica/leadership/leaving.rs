@@ -83,7 +83,7 @@ impl Replica<'_> {
         let patience = self.config.timing.view_change.saturating_mul(PATIENCE);
         let until = self.now.plus(patience);
         self.primary.resigned = Some(Resigned { why, until });
-        self.speed.writing_until = Time(0);
+        self.leadership.speed.writing_until = Time(0);
         let (view, op) = (self.view, self.log.op());
         let sign = self.next_sign();
         self.out.broadcast(Resign { view, op, sign });
@@ -135,7 +135,7 @@ impl Replica<'_> {
         if sign < self.peers[from.index()].renewed || !self.is_alive(view, sign) {
             return self.ignore_resign();
         }
-        self.speed.writing_until = Time(0);
+        self.leadership.speed.writing_until = Time(0);
         self.view_change.heard_primary = None;
         self.view_change.doubt = Doubt::default();
         self.view_change.resigned = Some(op);

@@ -38,7 +38,7 @@ impl Replica<'_> {
             if heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported) {
                 self.lag.fall_behind();
             }
-            self.speed.writing_until = Time(0);
+            self.leadership.speed.writing_until = Time(0);
             self.heard_primary();
         }
     }
@@ -46,12 +46,12 @@ impl Replica<'_> {
     /// Whether this number shows that the primary of `view` has lived since it was last heard, and
     /// not too long ago.
     pub(in crate::replica) fn is_alive(&mut self, view: View, sign: LifeSign) -> bool {
-        (self.detector).on_heartbeat(view, sign, self.now, &self.config)
+        (self.leadership.detector).on_heartbeat(view, sign, self.now, &self.config)
     }
 
     /// The highest number heard from the primary of this view, which a backup echoes.
     pub(in crate::replica) fn echo(&self, view: View) -> LifeSign {
-        self.detector.echo(view)
+        self.leadership.detector.echo(view)
     }
 
     /// A backup, or its kernel, says that it has heard this sign of the present view. The number is
@@ -73,7 +73,11 @@ impl Replica<'_> {
             self.primary.excused = false;
             peer.unanswered = peer.unanswered.map(|first| first.max(given));
             peer.unanswered = peer.unanswered.filter(|_| sign < latest);
-            (self.detector).learn_silence(silence.unwrap_or_default(), self.now, &self.config);
+            (self.leadership.detector).learn_silence(
+                silence.unwrap_or_default(),
+                self.now,
+                &self.config,
+            );
         }
     }
 

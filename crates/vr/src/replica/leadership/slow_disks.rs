@@ -31,14 +31,14 @@ pub(in crate::replica) struct SlowReport {
 
 /// What a replica knows about the speed of the disks.
 #[derive(Clone, Copy, Debug, Default, Hash)]
-pub(in crate::replica) struct DiskSpeed {
-    pub(in crate::replica) own: Wait,
+pub(super) struct DiskSpeed {
+    pub(super) own: Wait,
     report_at: Time,
-    pub(in crate::replica) probe_at: Time,
+    pub(super) probe_at: Time,
     /// No backup's report counts after this time.
     reports_until: Time,
     /// Until then the others may still be writing the promised view, as this replica just has.
-    pub(in crate::replica) writing_until: Time,
+    pub(super) writing_until: Time,
 }
 
 impl Replica<'_> {
@@ -57,13 +57,13 @@ impl Replica<'_> {
             && kept(Rule::ViewChangeAllowsForDisks)
         {
             let until = now.plus(waited.saturating_mul(2).min(LONGEST_NS));
-            self.speed.writing_until = self.speed.writing_until.max(until);
+            self.leadership.speed.writing_until = self.leadership.speed.writing_until.max(until);
         }
     }
 
     /// Whether slow disks explain that the promised view doesn't work yet.
     pub(in crate::replica) fn awaits_disks(&self) -> bool {
-        self.now < self.speed.writing_until && !self.recovering_primary(self.promised)
+        self.now < self.leadership.speed.writing_until && !self.recovering_primary(self.promised)
     }
 
     /// A primary's timeouts begin when a quorum has entered its view. The backups were silent while they wrote that.
@@ -80,7 +80,7 @@ impl Replica<'_> {
         self.primary.has_backups = true;
         if self.awaits_disks() || self.primary.stepped_down {
             self.forgive_silence();
-            (self.primary.decided_at, self.speed.writing_until) = (self.now, Time(0));
+            (self.primary.decided_at, self.leadership.speed.writing_until) = (self.now, Time(0));
         }
     }
 
@@ -89,15 +89,17 @@ impl Replica<'_> {
         let (now, durable) = (self.now, self.disk.durable);
         let is_normal = self.status == Status::Normal;
         let is_waiting = self.disk.hangs || is_normal && durable < self.log.op();
-        self.speed.own.observe(now, durable, is_waiting);
-        if !(is_normal && self.speed.own.present_ns(now) >= SLOW_NS && now >= self.speed.report_at)
+        self.leadership.speed.own.observe(now, durable, is_waiting);
+        if !(is_normal
+            && self.leadership.speed.own.present_ns(now) >= SLOW_NS
+            && now >= self.leadership.speed.report_at)
         {
             return;
         }
         let primary = self.members.primary(self.view);
         if !self.is_primary() && self.peers[primary.index()].knows(Feature::Leases) != Some(false) {
-            self.speed.report_at = now.plus(SLOW_NS);
-            let wait_ns = self.speed.own.expected_ns(now);
+            self.leadership.speed.report_at = now.plus(SLOW_NS);
+            let wait_ns = self.leadership.speed.own.expected_ns(now);
             (self.out).send(primary, Receipt::of_slow_disk(self.view, durable, wait_ns));
         }
     }
@@ -117,7 +119,7 @@ impl Replica<'_> {
                 until,
                 last_op: self.log.op(),
             };
-            self.speed.reports_until = self.speed.reports_until.max(until);
+            self.leadership.speed.reports_until = self.leadership.speed.reports_until.max(until);
         }
     }
 
@@ -134,7 +136,7 @@ impl Replica<'_> {
 
     /// How much longer this primary waits before it resigns. That is 0 if a quorum with fast disks could do better.
     pub(in crate::replica) fn disk_allowance_ns(&self) -> u64 {
-        if self.now >= self.speed.reports_until {
+        if self.now >= self.leadership.speed.reports_until {
             return 0;
         }
         let is_fast = |voter: &ReplicaId| {
@@ -143,7 +145,7 @@ impl Replica<'_> {
                 && self.follows(*voter, self.patience())
         };
         let fast = self.members.voters().filter(is_fast).count();
-        let is_own_fast = self.speed.own.expected_ns(self.now) < SLOW_NS;
+        let is_own_fast = self.leadership.speed.own.expected_ns(self.now) < SLOW_NS;
         if fast + usize::from(is_own_fast) >= self.members.quorum() {
             return 0;
         }

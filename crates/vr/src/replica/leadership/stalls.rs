@@ -13,7 +13,7 @@ impl Replica<'_> {
     /// Whether the disk has finished no write for seconds, so that this replica can't acknowledge.
     #[must_use]
     pub fn disk_is_stalled(&self) -> bool {
-        self.speed.own.is_stalled(self.now) && kept(Rule::StalledDiskReported)
+        self.leadership.speed.own.is_stalled(self.now) && kept(Rule::StalledDiskReported)
     }
 
     /// Whether this replica is the primary, and has committed none of its waiting ops for seconds.
@@ -30,11 +30,11 @@ impl Replica<'_> {
 
     /// Only a write shows that a disk hangs. A view change would wait for it, so none is made without a primary.
     pub(in crate::replica) fn probe_idle_disk(&mut self) {
-        let is_busy = self.speed.own.since().is_some();
-        if !is_busy && self.now < self.speed.probe_at {
+        let is_busy = self.leadership.speed.own.since().is_some();
+        if !is_busy && self.now < self.leadership.speed.probe_at {
             return;
         }
-        self.speed.probe_at = self.now.plus(IDLE_NS);
+        self.leadership.speed.probe_at = self.now.plus(IDLE_NS);
         let probes = self.config.timing.probe > 0 && self.config.terms.is_some();
         if probes && !is_busy && self.is_in_working_group() && kept(Rule::IdleDiskProbed) {
             self.out.write(Write::Marker(MarkerWrite::Probe));

@@ -37,7 +37,7 @@ impl Replica<'_> {
             count += 1;
             let known = [
                 self.peers[voter.index()].round_trip,
-                self.contact.round_trip,
+                self.leadership.round_trip(),
             ];
             *place = known.iter().find(|it| it.0 > 0).map_or(u64::MAX, |it| it.0);
         }

@@ -45,6 +45,8 @@ pub(in crate::replica) struct BackupReads {
     reported: OpNumber,
     /// Whether this replica takes no lease, in any view.
     declines_lease: bool,
+    /// The reads that this replica has taken in any view, also as a primary.
+    pub(in crate::replica) counts: ReadCounts,
 }
 
 /// How many reads a replica has taken.
@@ -121,13 +123,13 @@ impl Replica<'_> {
     /// The reads since the start.
     #[must_use]
     pub fn read_counts(&self) -> ReadCounts {
-        self.read_counts
+        self.reads.counts
     }
 
     /// Adds reads, also those that a client in this process has answered itself. They keep a backup's lease alive.
     pub fn count_reads(&mut self, now: Time, counts: ReadCounts) {
-        self.read_counts.leased += counts.leased;
-        self.read_counts.others += counts.others;
+        self.reads.counts.leased += counts.leased;
+        self.reads.counts.others += counts.others;
         if self.leases_to_backups()
             && self.serves_reads()
             && !self.is_stopping
@@ -263,6 +265,7 @@ impl Replica<'_> {
         self.send_reads_away(Reply::Unavailable, |_| true);
         self.reads = BackupReads {
             declines_lease: self.reads.declines_lease,
+            counts: self.reads.counts,
             ..BackupReads::default()
         };
     }

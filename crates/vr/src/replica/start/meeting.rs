@@ -27,33 +27,64 @@ struct Answer {
 
 /// The answers to a replica that starts.
 #[derive(Clone, Debug, Hash)]
-pub(in crate::replica) struct Meeting {
+pub(super) struct Meeting {
     /// This replica may take part.
-    pub(in crate::replica) over: bool,
+    pub(super) over: bool,
     answers: Vec<Option<Answer>>,
     questions: u32,
 }
 
 impl Meeting {
     /// A replica that has no settings to compare, or is alone in its group, takes part at once.
-    pub(in crate::replica) fn new(members: Members, terms: Option<&Terms>) -> Meeting {
+    pub(super) fn new(members: Members, terms: Option<&Terms>) -> Meeting {
         Meeting {
             over: terms.is_none() || members.is_alone(),
             answers: members.each(None),
             questions: 0,
         }
     }
+
+    /// A replica whose settings differ from this one's and are right, and the difference. The settings of a
+    /// group that works are right, and so are those of a majority in a group that starts.
+    fn overruled_by(&self, members: Members) -> Option<(ReplicaId, &Difference)> {
+        let others = (0..).map(ReplicaId).zip(&self.answers);
+        let mut differing = others.filter_map(|(other, answer)| {
+            let answer = answer.as_ref()?;
+            Some((other, answer.view, answer.difference.as_ref()?))
+        });
+        let working = differing.clone().find(|(_, view, _)| view.is_some());
+        let agrees = |answer: &Answer| answer.view.is_some() && answer.difference.is_none();
+        let is_approved = self.answers.iter().flatten().any(agrees);
+        let majority = differing.nth(members.support()).filter(|_| !is_approved);
+        let (other, _, difference) = working.or(majority)?;
+        Some((other, difference))
+    }
+
+    /// Whether this replica may take part: f others have the same settings. For a while it also waits for the replica
+    /// that knows what it acknowledged. That is the primary if the group works, and otherwise it may be any voter.
+    fn has_enough(&self, members: Members, has_log: bool) -> bool {
+        let answers = self.answers.iter().flatten();
+        let fitting = answers.clone().filter(|answer| answer.difference.is_none());
+        let is_missing = |replica: ReplicaId| {
+            members.is_other(replica) && self.answers[replica.index()].is_none()
+        };
+        let waits = match answers.filter_map(|answer| answer.view).max() {
+            Some(view) => is_missing(members.primary(view)),
+            None => has_log && members.voters().any(is_missing),
+        };
+        fitting.count() >= members.support() && !(waits && self.questions <= PATIENT_QUESTIONS)
+    }
 }
 
 impl Replica<'_> {
     /// Asks all other replicas, again at each retry.
     pub(in crate::replica) fn greet(&mut self) {
-        self.meeting.questions = self.meeting.questions.saturating_add(1);
+        self.startup.meeting.questions = self.startup.meeting.questions.saturating_add(1);
         self.conclude_meeting();
-        if self.meeting.questions == PATIENT_QUESTIONS * 5 && !self.meeting.over {
+        if self.startup.meeting.questions == PATIENT_QUESTIONS * 5 && !self.startup.meeting.over {
             self.out.warn(self.meeting_reason());
         }
-        if !self.meeting.over {
+        if !self.startup.meeting.over {
             let hello = self.hello();
             self.out.broadcast(hello);
         }
@@ -61,7 +92,7 @@ impl Replica<'_> {
 
     pub(in crate::replica) fn hello(&self) -> Hello {
         Hello {
-            nonce: self.first_start.nonce,
+            nonce: self.startup.first_start.nonce,
             group: self.group,
             terms: self.terms(),
         }
@@ -72,7 +103,7 @@ impl Replica<'_> {
     pub(in crate::replica) fn terms(&self) -> Terms {
         let terms = self.terms_with_addresses();
         match self.epoch.number {
-            0 if self.status == Status::Starting => self.first_start.with_beginning(terms),
+            0 if self.status == Status::Starting => self.startup.first_start.with_beginning(terms),
             0 => terms,
             _ => terms.without("replicas"),
         }
@@ -104,21 +135,8 @@ impl Replica<'_> {
         let difference = own.difference(theirs);
         let difference = difference.filter(|_| kept(Rule::SameTerms));
         let fits = difference.is_none();
-        self.meeting.answers[from.index()] = Some(Answer { view, difference });
-        let others = (0..).map(ReplicaId).zip(&self.meeting.answers);
-        let differ = others.filter_map(|(other, answer)| {
-            let answer = answer.as_ref()?;
-            Some((other, answer.view, answer.difference.as_ref()?))
-        });
-        // The settings of a group that works are right, and so are those of a majority in a group
-        // that starts.
-        let works = |(_, view, _): &(ReplicaId, Option<View>, &Difference)| view.is_some();
-        let judge = differ.clone().find(works);
-        let agrees = |it: &Answer| it.view.is_some() && it.difference.is_none();
-        let agreed = self.meeting.answers.iter().flatten().any(agrees);
-        let majority = differ.clone().nth(self.support()).filter(|_| !agreed);
-        let judge = judge.or(majority);
-        if let Some((other, _, difference)) = judge {
+        self.startup.meeting.answers[from.index()] = Some(Answer { view, difference });
+        if let Some((other, difference)) = self.startup.meeting.overruled_by(self.members) {
             self.out
                 .unfit(crate::Unfit::Settings(other, difference.clone()));
         }
@@ -128,7 +146,7 @@ impl Replica<'_> {
     /// An answer to a replica that has a promise on disk.
     pub(in crate::replica) fn on_met(&mut self, past: Past) {
         // A reply still counts while the replica waits for its earlier process's leases to end.
-        if self.status != Status::Recovering || self.meeting.over && !self.disk.resuming {
+        if self.status != Status::Recovering || self.startup.meeting.over && !self.disk.resuming {
             return;
         }
         let is_disowned = self.disown_if_old(past);
@@ -141,27 +159,16 @@ impl Replica<'_> {
         self.conclude_meeting();
     }
 
-    /// This replica takes part when f others have the same settings. It also waits for the replica that
-    /// knows what it acknowledged: the primary if the group works, and otherwise any voter may be that one.
     fn conclude_meeting(&mut self) {
-        let answers = self.meeting.answers.iter().flatten();
-        let fit = answers.clone().filter(|it| it.difference.is_none()).count();
-        if self.meeting.over || fit < self.support() {
+        if self.startup.meeting.over
+            || !self
+                .startup
+                .meeting
+                .has_enough(self.members, self.disk.resuming)
+        {
             return;
         }
-        let view = answers.filter_map(|answer| answer.view).max();
-        let members = self.members;
-        let is_missing = |replica: ReplicaId| {
-            members.is_other(replica) && self.meeting.answers[replica.index()].is_none()
-        };
-        let waits = match view {
-            Some(view) => is_missing(members.primary(view)),
-            None => self.disk.resuming && members.voters().any(is_missing),
-        };
-        if waits && self.meeting.questions <= PATIENT_QUESTIONS {
-            return;
-        }
-        self.meeting.over = true;
+        self.startup.meeting.over = true;
         if !self.disk.resuming {
             return self.fetch_from_primary();
         }
@@ -197,17 +204,17 @@ impl Replica<'_> {
 
     /// This replica was new, and the group isn't: the answers so far told it nothing of its past.
     pub(in crate::replica) fn meet_again(&mut self) {
-        self.meeting.answers.fill(None);
+        self.startup.meeting.answers.fill(None);
     }
 
     /// A setting that differs from another replica's.
     pub(in crate::replica) fn difference(&self) -> Option<&Difference> {
-        let answers = self.meeting.answers.iter().flatten();
+        let answers = self.startup.meeting.answers.iter().flatten();
         answers.filter_map(|it| it.difference.as_ref()).next()
     }
 
     pub(in crate::replica) fn meeting_reason(&self) -> String {
-        let answers = self.meeting.answers.iter().flatten();
+        let answers = self.startup.meeting.answers.iter().flatten();
         let fit = answers.filter(|it| it.difference.is_none()).count();
         let needed = self.support();
         match self.difference() {
@@ -217,6 +224,60 @@ impl Replica<'_> {
             Some(difference) => alloc::format!(
                 "contacting the other replicas: {fit} of {needed} have the same settings; {difference}"
             ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::epoch::Epoch;
+
+    fn members() -> Members {
+        Members::of(&Epoch::first(0..5), ReplicaId(4))
+    }
+
+    /// The meeting of replica 4 of five after these replies: the sender, its view, and whether its settings differ.
+    fn after(replies: &[(usize, Option<u64>, bool)]) -> Meeting {
+        let terms = Terms::default().with("sessions", 1);
+        let mut meeting = Meeting::new(members(), Some(&terms));
+        for (from, view, differs) in replies {
+            let theirs = Terms::default().with("sessions", 1 + u8::from(*differs));
+            meeting.answers[*from] = Some(Answer {
+                view: view.map(View),
+                difference: terms.difference(&theirs),
+            });
+        }
+        meeting
+    }
+
+    #[test]
+    fn a_working_replica_or_a_majority_overrules_the_settings() {
+        let overruler = |replies: &[_]| Some(after(replies).overruled_by(members())?.0.0);
+        assert_eq!(overruler(&[(1, Some(0), true)]), Some(1));
+        let starters = [(0, None, true), (1, None, true), (2, None, true)];
+        assert_eq!(overruler(&starters[..2]), None);
+        assert_eq!(overruler(&starters), Some(2));
+        assert_eq!(
+            overruler(&[&starters[..], &[(3, Some(0), false)]].concat()),
+            None
+        );
+    }
+
+    #[test]
+    fn a_replica_waits_some_attempts_for_whichever_voter_may_have_counted_its_acknowledgements() {
+        for (view, has_log, waits) in [
+            (Some(0), false, true),
+            (Some(1), true, false),
+            (None, true, true),
+            (None, false, false),
+        ] {
+            let mut meeting = after(&[(1, view, false), (2, view, false)]);
+            assert_eq!(meeting.has_enough(members(), has_log), !waits, "{view:?}");
+            meeting.questions = PATIENT_QUESTIONS + 1;
+            assert!(meeting.has_enough(members(), has_log));
+            meeting.answers[2] = None;
+            assert!(!meeting.has_enough(members(), has_log));
         }
     }
 }

@@ -31,18 +31,18 @@ struct Response {
 
 /// The answers to a recovering replica's question.
 #[derive(Clone, Debug, Hash)]
-pub(in crate::replica) struct Recovering {
-    pub(in crate::replica) nonce: Nonce,
+pub(super) struct Recovering {
+    pub(super) nonce: Nonce,
     responses: Vec<Option<Response>>,
-    pub(in crate::replica) rounds: u32,
-    pub(in crate::replica) warned: bool,
-    pub(in crate::replica) again_at: Time,
+    pub(super) rounds: u32,
+    pub(super) warned: bool,
+    pub(super) again_at: Time,
     /// Why the replica has to recover, until the first tick logs it.
-    pub(in crate::replica) warning: Option<String>,
+    pub(super) warning: Option<String>,
 }
 
 impl Recovering {
-    pub(in crate::replica) fn new(members: Members) -> Recovering {
+    pub(super) fn new(members: Members) -> Recovering {
         Recovering {
             nonce: Nonce(0),
             responses: members.each(None),
@@ -52,6 +52,31 @@ impl Recovering {
             warning: None,
         }
     }
+
+    /// Takes a reply. Only that of the newest view counts: the request is repeated, and the replies may
+    /// overtake each other.
+    fn on_response(&mut self, from: ReplicaId, reply: RecoveryResponse) {
+        let known = &mut self.responses[from.index()];
+        if known.is_none_or(|known| known.view <= reply.view) {
+            *known = Some(Response {
+                view: reply.view,
+                primary: reply.primary,
+            });
+        }
+    }
+
+    /// The view and the log to fetch. That takes f + 1 replies, one of them from the primary of the highest
+    /// view among them. That view has to be no lower than the promise.
+    fn source(&self, members: Members, promised: View) -> Option<(View, LogEnd)> {
+        let responses = self.responses.iter().flatten();
+        let view = responses.clone().map(|response| response.view).max()?;
+        if responses.count() <= members.faults() || view < promised {
+            return None;
+        }
+        let response = self.responses[members.primary(view).index()]?;
+        let (log, commit) = response.primary.filter(|_| response.view == view)?;
+        (log.op.0 < OpNumber::LIMIT && commit <= log.op).then_some((view, log))
+    }
 }
 
 impl Replica<'_> {
@@ -59,24 +84,24 @@ impl Replica<'_> {
     pub(in crate::replica) fn begin_recovery(&mut self) {
         self.fetcher.abandon();
         self.status = Status::Recovering;
-        self.recovery.nonce = self.fresh_nonce();
-        self.recovery.responses.fill(None);
-        self.recovery.again_at = self.now;
+        self.startup.recovery.nonce = self.fresh_nonce();
+        self.startup.recovery.responses.fill(None);
+        self.startup.recovery.again_at = self.now;
     }
 
     pub(in crate::replica) fn tick_recovering(&mut self) {
-        if let Some(warning) = self.recovery.warning.take() {
+        if let Some(warning) = self.startup.recovery.warning.take() {
             self.out.warn(warning);
         }
-        if self.disk.resuming && self.meeting.over {
+        if self.disk.resuming && self.startup.meeting.over {
             return self.resume();
         }
-        if self.now < self.recovery.again_at {
+        if self.now < self.startup.recovery.again_at {
             return;
         }
         let retry = self.config.timing.retry;
-        self.recovery.again_at = self.now.plus(self.jittered(retry));
-        if !self.meeting.over {
+        self.startup.recovery.again_at = self.now.plus(self.jittered(retry));
+        if !self.startup.meeting.over {
             self.greet();
         }
         if self.disk.resuming
@@ -85,16 +110,16 @@ impl Replica<'_> {
         {
             return;
         }
-        if self.recovery.rounds == 0 {
+        if self.startup.recovery.rounds == 0 {
             self.note_entered("recovering");
         }
-        self.recovery.rounds = self.recovery.rounds.saturating_add(1);
-        let (nonce, promised) = (self.recovery.nonce, self.promised);
+        self.startup.recovery.rounds = self.startup.recovery.rounds.saturating_add(1);
+        let (nonce, promised) = (self.startup.recovery.nonce, self.promised);
         if !self.members.is_alone() {
             self.out.broadcast(Recovery { nonce, promised });
         }
-        if self.too_many_recover() && !self.recovery.warned {
-            self.recovery.warned = true;
+        if self.too_many_recover() && !self.startup.recovery.warned {
+            self.startup.recovery.warned = true;
             self.out.warn(self.recovery_reason());
         }
     }
@@ -117,11 +142,11 @@ impl Replica<'_> {
             // up to it (rule 4). This replica goes as near to the promise as one message can bring
             // it (rule 19), and the question comes again.
             let suits = |view: &View| !self.leads(from, *view) && !self.recovering_primary(*view);
-            let within = (self.view.next().0..=self.reach().0)
+            let mut within = (self.view.next().0..=self.reach().0)
                 .map(View)
                 .filter(suits);
             let kept = within.clone().find(|view| *view >= promised);
-            let view = kept.or_else(|| within.last());
+            let view = kept.or_else(|| within.next_back());
             return self.change_view(view.unwrap_or(self.view.next()), None);
         }
         let answer = RecoveryResponse {
@@ -150,44 +175,20 @@ impl Replica<'_> {
     }
 
     fn on_recovery_response(&mut self, from: ReplicaId, answer: RecoveryResponse) {
-        let foreign = answer.nonce != self.recovery.nonce && kept(Rule::RecoveryByNonce);
+        let foreign = answer.nonce != self.startup.recovery.nonce && kept(Rule::RecoveryByNonce);
         if foreign || self.fetcher.transfer.is_some() {
             return self.ignore_recovery_response();
         }
-        // Only the newest answer counts: the same question is asked repeatedly, and the answers may
-        // overtake each other.
-        let known = &mut self.recovery.responses[from.index()];
-        if known.is_none_or(|known| known.view <= answer.view) {
-            *known = Some(Response {
-                view: answer.view,
-                primary: answer.primary,
-            });
-        }
+        self.startup.recovery.on_response(from, answer);
         self.fetch_from_primary();
     }
 
-    /// Fetches the log once there are f + 1 answers, one of them from the primary of the highest
-    /// view among them. That view has to be no lower than the promise.
+    /// Fetches the log once the replies show from which replica.
     pub(in crate::replica) fn fetch_from_primary(&mut self) {
-        if !self.meeting.over {
-            return;
-        }
-        let answers = self.recovery.responses.iter().flatten();
-        let Some(view) = answers.clone().map(|answer| answer.view).max() else {
-            return;
-        };
-        if answers.count() <= self.members.faults() || view < self.promised {
-            return;
-        }
-        let primary = self.members.primary(view);
-        let answer = self.recovery.responses[primary.index()];
-        let Some((log, commit)) = answer
-            .filter(|answer| answer.view == view)
-            .and_then(|answer| answer.primary)
-        else {
-            return;
-        };
-        if log.op.0 < OpNumber::LIMIT && commit <= log.op {
+        if self.startup.meeting.over
+            && let Some((view, log)) = self.startup.recovery.source(self.members, self.promised)
+        {
+            let primary = self.members.primary(view);
             self.begin_transfer(Purpose::Recover, primary, view, Some(log));
         }
     }
@@ -198,7 +199,7 @@ impl Replica<'_> {
         self.promise(view);
         self.lag.fall_behind();
         self.adaptive.flag.learn_end(self.log.op());
-        self.recovery = Recovering::new(self.members);
+        self.startup.recovery = Recovering::new(self.members);
         self.follow(view);
     }
 
@@ -208,17 +209,17 @@ impl Replica<'_> {
         let voters = self.members.voters();
         let others = voters.filter(|it| self.recovering_lately(*it)).count();
         let own = usize::from(self.members.votes());
-        self.recovery.rounds > PATIENT_ROUNDS && others + own > self.members.faults()
+        self.startup.recovery.rounds > PATIENT_ROUNDS && others + own > self.members.faults()
     }
 
     pub(in crate::replica) fn recovery_reason(&self) -> String {
         let promised = self.promised;
-        let answers = self.recovery.responses.iter().flatten().count();
+        let answers = self.startup.recovery.responses.iter().flatten().count();
         let needed = self.members.faults() + 1;
         if self.fetcher.transfer.is_some() {
             return String::from("recovering: fetching the state");
         }
-        if !self.meeting.over {
+        if !self.startup.meeting.over {
             return self.meeting_reason();
         }
         if self.disk.resuming {
@@ -245,4 +246,35 @@ impl Replica<'_> {
 
     /// To another question, or the question is answered.
     fn ignore_recovery_response(&self) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::epoch::Epoch;
+    use crate::ids::Digest;
+
+    #[test]
+    fn the_source_is_the_primary_of_the_latest_view_among_a_quorum_of_replies() {
+        let members = Members::of(&Epoch::first(0..3), ReplicaId(2));
+        let log = LogEnd {
+            op: OpNumber(9),
+            digest: Digest(1),
+        };
+        let mut recovery = Recovering::new(members);
+        let mut reply = |from, view, promised| {
+            let is_primary = members.primary(View(view)) == ReplicaId(from);
+            let reply = RecoveryResponse {
+                nonce: Nonce(0),
+                view: View(view),
+                primary: is_primary.then_some((log, OpNumber(8))),
+            };
+            recovery.on_response(ReplicaId(from), reply);
+            recovery.source(members, View(promised))
+        };
+        assert_eq!(reply(1, 1, 0), None, "no quorum");
+        assert_eq!(reply(0, 3, 4), None, "below the promise");
+        assert_eq!(reply(0, 0, 0), Some((View(3), log)), "a late reply");
+        assert_eq!(reply(1, 6, 0), None, "its primary hasn't replied in it");
+    }
 }

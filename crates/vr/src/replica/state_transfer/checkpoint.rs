@@ -207,7 +207,7 @@ impl Replica<'_> {
         loop {
             let behind = self.furthest_behind();
             let end = behind.map_or(needed, |(_, op)| op.min(needed));
-            let repair = self.repairs.needs_log_after();
+            let repair = self.integrity.needs_log_after();
             let end = repair.map_or(end, |op| op.min(end));
             let is_wanted = |replica: &Self| {
                 let base = replica.log.base();
@@ -220,7 +220,9 @@ impl Replica<'_> {
             }
             match behind {
                 Some((peer, _)) if !fits(&self.log, pinned) => self.give_up_on(peer),
-                None if repair.is_some() && !fits(&self.log, pinned) => self.repairs.abandon(),
+                None if repair.is_some() && !fits(&self.log, pinned) => {
+                    self.integrity.abandon_repair()
+                }
                 _ => return,
             }
         }
@@ -242,10 +244,8 @@ impl Replica<'_> {
         }
         self.restore_state(&checkpoint)?;
         self.write_deferred();
-        self.outvoted_file.outdate();
         self.op_time.saw(self.clock.time(), self.now);
-        self.comparison.forget_samples();
-        self.repairs.abandon();
+        self.integrity.on_state_replaced();
         self.log = Log::starting_after(checkpoint.op, checkpoint.log_digest);
         self.disk.restarted_after(checkpoint.op);
         self.commit = checkpoint.op;

@@ -29,7 +29,23 @@ const CHUNK_BYTES: usize = 512 << 10;
 
 /// Each reader's durable op, and the time at which it is forgotten.
 #[derive(Clone, Debug, Default, Hash)]
-pub(in crate::replica) struct LogReaders(BTreeMap<u64, (OpNumber, Time)>);
+pub(super) struct LogReaders(BTreeMap<u64, (OpNumber, Time)>);
+
+impl LogReaders {
+    /// A reader has the log up to `durable`.
+    fn on_request(&mut self, reader: Nonce, durable: OpNumber, now: Time) {
+        (self.0).retain(|name, (_, until)| *name != reader.0 && *until > now);
+        if self.0.len() < MOST_READERS {
+            self.0.insert(reader.0, (durable, now.plus(TIMEOUT)));
+        }
+    }
+
+    /// The lowest op after which a reader still needs the log.
+    fn needed_after(&self, now: Time) -> Option<OpNumber> {
+        let present = self.0.values().filter(|(_, until)| *until > now);
+        present.map(|(op, _)| *op).min()
+    }
+}
 
 /// Consecutive committed entries. Archives store its encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,11 +113,7 @@ impl Replica<'_> {
         if !self.has_state() {
             return GroupReply::NotYet("this replica has no state yet".into());
         }
-        let (now, readers) = (self.now, &mut self.log_readers.0);
-        readers.retain(|name, (_, until)| *name != reader.0 && *until > now);
-        if readers.len() < MOST_READERS {
-            readers.insert(reader.0, (durable, now.plus(TIMEOUT)));
-        }
+        self.readers.log.on_request(reader, durable, self.now);
         let op = self.stable_commit();
         if let Some(reply) = self.instability_of(op) {
             return reply;
@@ -149,8 +161,25 @@ impl Replica<'_> {
     /// The lowest op after which a reader still needs the log.
     #[must_use]
     pub fn archived_to(&self) -> Option<OpNumber> {
-        let readers = self.log_readers.0.values();
-        let present = readers.filter(|(_, until)| *until > self.now);
-        present.map(|(op, _)| *op).min()
+        self.readers.log.needed_after(self.now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_is_kept_for_a_bounded_number_of_readers_until_they_fall_silent() {
+        let mut readers = LogReaders::default();
+        for reader in 0..MOST_READERS as u64 {
+            readers.on_request(Nonce(reader), OpNumber(10 + reader), Time(reader));
+        }
+        readers.on_request(Nonce(99), OpNumber(1), Time(20));
+        assert_eq!(readers.needed_after(Time(20)), Some(OpNumber(10)));
+        readers.on_request(Nonce(0), OpNumber(50), Time(30));
+        assert_eq!(readers.needed_after(Time(30)), Some(OpNumber(11)));
+        assert_eq!(readers.needed_after(Time(TIMEOUT + 29)), Some(OpNumber(50)));
+        assert_eq!(readers.needed_after(Time(TIMEOUT + 30)), None);
     }
 }

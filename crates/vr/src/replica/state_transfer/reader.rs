@@ -13,6 +13,7 @@ use crate::ids::{Nonce, OpNumber, Time};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
+use crate::replica::state_transfer::log_readers::LogReaders;
 use crate::status::Status;
 
 /// For how long a checkpoint is kept for a reader that says nothing, in nanoseconds.
@@ -22,9 +23,23 @@ const PATIENCE: u64 = 10_000_000_000;
 /// request after a second.
 const DISPLACED_AFTER: u64 = 2_500_000_000;
 
+/// The tools for which a replica keeps a checkpoint or its log.
+#[derive(Clone, Debug, Default, Hash)]
+pub(in crate::replica) struct Readers {
+    backup: Option<Reader>,
+    pub(super) log: LogReaders,
+}
+
+impl Readers {
+    /// The state has turned out to be wrong, so no backup file may get the rest of it.
+    pub(in crate::replica) fn forget_backup(&mut self) {
+        self.backup = None;
+    }
+}
+
 /// A reader, and the checkpoint that is kept for it.
 #[derive(Clone, Debug)]
-pub(in crate::replica) struct Reader {
+struct Reader {
     name: Nonce,
     checkpoint: Checkpoint,
     /// The encoded log after the checkpoint, if the reader wants it.
@@ -43,7 +58,11 @@ impl Replica<'_> {
     /// Keeps a checkpoint for a reader, unless there is one already. It has everything up to `from`.
     pub(in crate::replica) fn begin_reading(&mut self, name: Nonce, from: OpNumber) -> GroupReply {
         let commit = self.commit;
-        let known = self.reader.as_ref().is_some_and(|it| it.name == name);
+        let known = self
+            .readers
+            .backup
+            .as_ref()
+            .is_some_and(|it| it.name == name);
         // A replica that hasn't met the others yet doesn't know how much of its log is committed.
         let takes_part = matches!(self.status, Status::Normal | Status::ViewChange);
         if !known && self.has_state() && (commit < from || !takes_part) {
@@ -74,11 +93,12 @@ impl Replica<'_> {
     /// Returns the reader's checkpoint, and the length of the log after it.
     fn keep_for_reader(&mut self, name: Nonce, log: bool) -> Result<(Shown, u64), &'static str> {
         let now = self.now;
-        self.reader
+        self.readers
+            .backup
             .take_if(|it| it.name != name && it.asked.plus(DISPLACED_AFTER) <= now);
-        let mut reader = match self.reader.take_if(|it| it.name == name) {
+        let mut reader = match self.readers.backup.take_if(|it| it.name == name) {
             Some(known) => known,
-            None if self.reader.is_some() => {
+            None if self.readers.backup.is_some() => {
                 return Err("another backup is being taken from this replica");
             }
             None if !self.has_state() => return Err("this replica has no state yet"),
@@ -102,7 +122,7 @@ impl Replica<'_> {
             length: checkpoint.length(),
         };
         let tail = reader.tail.len() as u64;
-        self.reader = Some(reader);
+        self.readers.backup = Some(reader);
         Ok((shown, tail))
     }
 
@@ -114,7 +134,11 @@ impl Replica<'_> {
         offset: u64,
         count: u32,
     ) -> Option<GroupReply> {
-        let reader = self.reader.as_mut().filter(|reader| reader.name == name);
+        let reader = self
+            .readers
+            .backup
+            .as_mut()
+            .filter(|reader| reader.name == name);
         let Some(reader) = reader else {
             let why = "this replica doesn't keep that checkpoint any more";
             return Some(GroupReply::Refused(why.into()));
@@ -134,14 +158,15 @@ impl Replica<'_> {
         let tail = tail.unwrap_or_default();
         piece.extend(&tail[..tail.len().min(count - piece.len())]);
         if offset == u64::MAX {
-            self.reader = None;
+            self.readers.backup = None;
         }
         Some(GroupReply::Piece(piece))
     }
 
     pub(in crate::replica) fn forget_silent_reader(&mut self) {
         let now = self.now;
-        self.reader
+        self.readers
+            .backup
             .take_if(|reader| reader.asked.plus(PATIENCE) <= now);
     }
 }

@@ -159,7 +159,7 @@ impl Replica<'_> {
         let most = kept.saturating_add(self.log.bytes_after(self.commit));
         let needed = [
             self.furthest_behind().map(|(_, op)| op),
-            self.repairs.needs_log_after(),
+            self.integrity.needs_log_after(),
             self.resumes_after(),
             self.archived_to(),
             self.checkpoints.pinned_op(),

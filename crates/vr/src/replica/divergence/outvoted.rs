@@ -12,27 +12,27 @@ use crate::replica::start::saved::Tail;
 
 /// What is saved of the present state.
 #[derive(Clone, Debug, Default, Hash)]
-pub(in crate::replica) struct OutvotedFile {
+pub(super) struct OutvotedFile {
     /// The op at which the present state was given to the driver.
     op: Option<OpNumber>,
     /// Whether the driver is still writing. It has one state at a time, perhaps an earlier one.
     writing: bool,
     /// The group lacks this committed op, and whether the driver has been given the state with it.
-    pub(in crate::replica) lost: Option<(OpNumber, bool)>,
+    pub(super) lost: Option<(OpNumber, bool)>,
 }
 
 impl OutvotedFile {
     /// The state was replaced or confirmed, so the next outvoting needs another file.
-    pub(in crate::replica) fn outdate(&mut self) {
+    pub(super) fn outdate(&mut self) {
         self.op = None;
     }
 
     /// This replica leads. Replies to ops after the file's need another file.
-    pub(in crate::replica) fn served_up_to(&mut self, commit: OpNumber) {
+    pub(super) fn served_up_to(&mut self, commit: OpNumber) {
         self.op.take_if(|op| *op < commit);
     }
 
-    pub(in crate::replica) fn on_saved(&mut self) {
+    pub(super) fn on_saved(&mut self) {
         self.writing = false;
     }
 }
@@ -44,22 +44,22 @@ impl Replica<'_> {
         if self.commit == OpNumber(0) {
             return true;
         }
-        if self.outvoted_file.op.is_none() && !self.outvoted_file.writing {
+        if self.integrity.file.op.is_none() && !self.integrity.file.writing {
             let state = self.checkpoint_of_now().stored();
-            (self.outvoted_file.op, self.outvoted_file.writing) = (Some(state.op), true);
+            (self.integrity.file.op, self.integrity.file.writing) = (Some(state.op), true);
             self.out.save_outvoted(state, Tail::default());
         }
-        !self.outvoted_file.writing
+        !self.integrity.file.writing
     }
 
     /// A view's log lacks this committed op. Has the driver save state and log, once.
     pub(in crate::replica) fn save_lost_ops(&mut self, op: OpNumber) {
-        if self.outvoted_file.lost.is_none() {
-            self.outvoted_file.lost = Some((op, false));
+        if self.integrity.file.lost.is_none() {
+            self.integrity.file.lost = Some((op, false));
             let reason = self.lost_ops_reason().unwrap_or_default();
             self.out.warn(reason);
         }
-        let file = &mut self.outvoted_file;
+        let file = &mut self.integrity.file;
         if let Some((_, is_given @ false)) = file.lost.as_mut().filter(|_| !file.writing) {
             (*is_given, file.writing) = (true, true);
             let (state, tail) = (self.checkpoint_of_now().stored(), self.tail());
@@ -79,12 +79,12 @@ impl Replica<'_> {
             // A later checkpoint doesn't show which ops it has.
             start.op <= known.op && end != *known
         };
-        let found = self.outvoted_file.lost.map(|(op, _)| op);
+        let found = self.integrity.file.lost.map(|(op, _)| op);
         let Some(op) = found.or(self.disk.committed.filter(is_lost).map(|it| it.op)) else {
             return true;
         };
         self.save_lost_ops(op);
-        !self.outvoted_file.writing
+        !self.integrity.file.writing
     }
 
     /// The same if the log is only cut after `end`.
@@ -95,11 +95,11 @@ impl Replica<'_> {
     /// Whether this replica has committed ops that its group lacks.
     #[must_use]
     pub fn has_lost_ops(&self) -> bool {
-        self.outvoted_file.lost.is_some()
+        self.integrity.file.lost.is_some()
     }
 
     pub(in crate::replica) fn lost_ops_reason(&self) -> Option<String> {
-        let (op, _) = self.outvoted_file.lost?;
+        let (op, _) = self.integrity.file.lost?;
         let next = match op > self.commit {
             true => "and then rejoins",
             false => {

@@ -26,15 +26,15 @@ const ATTEMPTS: u32 = 8;
 const MAX_DOUBLINGS: u64 = 6;
 
 /// A replica's repairs.
-#[derive(Clone, Debug, Hash)]
-pub(in crate::replica) struct Repairs {
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct Repairs {
     current: Option<Repair>,
     /// No repair starts before this time.
     next_at: Time,
     /// How many were started. Sources take turns.
     started: usize,
     /// How many were completed.
-    pub(in crate::replica) count: u64,
+    pub(super) count: u64,
 }
 
 /// A repair under way.
@@ -68,32 +68,23 @@ impl Repair {
 }
 
 impl Repairs {
-    pub(in crate::replica) fn new() -> Repairs {
-        Repairs {
-            current: None,
-            next_at: Time(0),
-            started: 0,
-            count: 0,
-        }
-    }
-
     /// The op after which the repair needs the log.
-    pub(in crate::replica) fn needs_log_after(&self) -> Option<OpNumber> {
+    pub(super) fn needs_log_after(&self) -> Option<OpNumber> {
         self.current.as_ref().map(|repair| repair.op)
     }
 
     /// When a request is repeated.
-    pub(in crate::replica) fn deadline(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<Time> {
         let fetching = self.current.as_ref().filter(|repair| !repair.is_whole());
         fetching.map(|repair| repair.again_at)
     }
 
     /// Whether a chunk with this nonce belongs to the repair.
-    pub(in crate::replica) fn asked_with(&self, nonce: Nonce) -> bool {
+    pub(super) fn asked_with(&self, nonce: Nonce) -> bool {
         self.current.as_ref().is_some_and(|it| it.nonce == nonce)
     }
 
-    pub(in crate::replica) fn abandon(&mut self) {
+    pub(super) fn abandon(&mut self) {
         self.current = None;
     }
 }
@@ -101,7 +92,7 @@ impl Repairs {
 impl Replica<'_> {
     /// A primary that is outvoted hands over. Returns whether it does so now.
     pub(in crate::replica) fn hands_over_if_outvoted(&mut self) -> bool {
-        self.outvoted_file.served_up_to(self.commit);
+        self.integrity.file.served_up_to(self.commit);
         let leaves = self.is_outvoted() && self.primary.resigned.is_none();
         let leaves = leaves && self.may_resign() && kept(Rule::OutvotedPrimaryResigns);
         if leaves {
@@ -112,24 +103,25 @@ impl Replica<'_> {
 
     /// A backup starts a repair, or completes one.
     pub(in crate::replica) fn flush_repair(&mut self) {
-        if self.comparison.confirmed {
-            self.outvoted_file.outdate();
-            return self.repairs.abandon();
+        if self.integrity.comparison.confirmed {
+            self.integrity.file.outdate();
+            return self.integrity.repairs.abandon();
         }
         if self.successor.is_some() {
             // A checkpoint of now would hide the epoch's end.
             return;
         }
-        let under_way = self.repairs.current.is_some();
+        let under_way = self.integrity.repairs.current.is_some();
         if (under_way || self.is_outvoted()) && !self.save_outvoted() {
             return;
         }
         let commit = self.commit;
         let ready = |repair: &mut Repair| repair.is_whole() && repair.op <= commit;
-        if let Some(repair) = self.repairs.current.take_if(ready) {
+        if let Some(repair) = self.integrity.repairs.current.take_if(ready) {
             return self.finish_repair(repair);
         }
-        let idle = self.repairs.current.is_none() && self.repairs.next_at <= self.now;
+        let idle =
+            self.integrity.repairs.current.is_none() && self.integrity.repairs.next_at <= self.now;
         if idle && self.is_outvoted() && kept(Rule::OutvotedStateReplaced) {
             self.start_repair();
         }
@@ -137,16 +129,16 @@ impl Replica<'_> {
 
     fn start_repair(&mut self) {
         // The primary has more to do than its backups, so it is asked last.
-        let mut sources = self.comparison.outvoted_by.clone();
+        let mut sources = self.integrity.comparison.outvoted_by.clone();
         sources.retain(|source| self.members.is_other(*source));
         if sources.is_empty() {
             return;
         }
         sources.sort_by_key(|source| self.leads(*source, self.view));
-        let from = sources[self.repairs.started % sources.len()];
-        self.repairs.started += 1;
-        self.repairs.next_at = self.now.plus(self.config.timing.compare);
-        self.repairs.current = Some(Repair {
+        let from = sources[self.integrity.repairs.started % sources.len()];
+        self.integrity.repairs.started += 1;
+        self.integrity.repairs.next_at = self.now.plus(self.config.timing.compare);
+        self.integrity.repairs.current = Some(Repair {
             from,
             nonce: self.fresh_nonce(),
             op: self.commit,
@@ -160,7 +152,7 @@ impl Replica<'_> {
     fn ask_for_repair(&mut self) {
         let (view, sign) = (self.view, self.echo(self.view));
         let again_at = self.now.plus(self.jittered(self.config.timing.retry));
-        let Some(repair) = &mut self.repairs.current else {
+        let Some(repair) = &mut self.integrity.repairs.current else {
             return;
         };
         repair.again_at = again_at;
@@ -177,19 +169,23 @@ impl Replica<'_> {
     }
 
     pub(in crate::replica) fn tick_repair(&mut self) {
-        let due = self.repairs.deadline().is_some_and(|at| at <= self.now);
-        let Some(repair) = self.repairs.current.as_mut().filter(|_| due) else {
+        let due = self
+            .integrity
+            .repairs
+            .deadline()
+            .is_some_and(|at| at <= self.now);
+        let Some(repair) = self.integrity.repairs.current.as_mut().filter(|_| due) else {
             return;
         };
         repair.attempts += 1;
         if repair.attempts >= ATTEMPTS || !self.members.is_other(repair.from) {
-            return self.repairs.abandon();
+            return self.integrity.repairs.abandon();
         }
         self.ask_for_repair();
     }
 
     pub(in crate::replica) fn on_repair_chunk(&mut self, from: ReplicaId, chunk: CheckpointChunk) {
-        let repair = self.repairs.current.as_mut();
+        let repair = self.integrity.repairs.current.as_mut();
         let Some(repair) = repair.filter(|it| it.from == from && it.op <= chunk.op) else {
             return self.ignore_repair_chunk();
         };
@@ -232,9 +228,8 @@ impl Replica<'_> {
         // The ops below would copy what the state shares with it.
         drop(checkpoint);
         self.checkpoints.clear();
-        self.reader = None;
-        self.comparison.forget_samples();
-        self.outvoted_file.outdate();
+        self.readers.forget_backup();
+        self.integrity.on_state_replaced();
         let executed = core::mem::replace(&mut self.commit, op);
         self.learned_commit = self.learned_commit.max(executed);
         self.execute();
@@ -244,17 +239,17 @@ impl Replica<'_> {
             self.keep_checkpoint();
             self.write_checkpoint(Write::Installed);
         }
-        let pause = self.config.timing.compare << self.repairs.count.min(MAX_DOUBLINGS);
-        self.repairs.next_at = self.now.plus(pause);
-        self.repairs.count += 1;
+        let pause = self.config.timing.compare << self.integrity.repairs.count.min(MAX_DOUBLINGS);
+        self.integrity.repairs.next_at = self.now.plus(pause);
+        self.integrity.repairs.count += 1;
         self.out.warn(alloc::format!(
             "replaced the diverged state by that of replica {from} at op {op}"
         ));
     }
 
     fn repair_failed(&mut self, from: ReplicaId, error: &RestoreError) {
-        self.repairs.abandon();
-        self.repairs.next_at = self.now.plus(self.config.timing.compare << MAX_DOUBLINGS);
+        self.integrity.repairs.abandon();
+        self.integrity.repairs.next_at = self.now.plus(self.config.timing.compare << MAX_DOUBLINGS);
         self.out.warn(alloc::format!(
             "can't replace the diverged state by that of replica {from}: {error}"
         ));
