@@ -361,10 +361,10 @@ impl<'m> Process<'m> {
             }
             self.turn(ready)?;
             if self.removal.is_some() {
-                return self.drain();
+                return self.drain(false);
             }
             if let Some(kept_by_others) = self.may_leave() {
-                self.drain()?;
+                self.drain(self.durability == Durability::Memory && !kept_by_others)?;
                 return self.save(!kept_by_others);
             }
         }
@@ -374,8 +374,12 @@ impl<'m> Process<'m> {
     ///
     /// # Errors
     /// As [`Process::run`]. A replica that was removed always gets that error.
-    fn drain(&mut self) -> Result<(), RunError> {
-        while self.port.as_mut().is_some_and(|port| !port.drain()) {
+    fn drain(&mut self, delays_save: bool) -> Result<(), RunError> {
+        while self
+            .port
+            .as_mut()
+            .is_some_and(|port| !port.drain(delays_save))
+        {
             let ready = self.sleep()?;
             if ready.has(Source::Stop) || ready.has(Source::Signal) && self.told_by_signal()? {
                 break;

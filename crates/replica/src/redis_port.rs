@@ -14,8 +14,8 @@ pub trait RedisPort: electrode_driver::LocalClient + AsFd {
     /// Such a connection has changed.
     fn on_client(&mut self, id: u64, flags: EventFlags);
     /// Takes no further command from now on. Returns whether its clients have all their replies, or have had time
-    /// enough.
-    fn drain(&mut self) -> bool;
+    /// enough. That time is short if it `delays_save` of a state that no other replica keeps.
+    fn drain(&mut self, delays_save: bool) -> bool;
     /// Whether its clients have to authenticate.
     fn has_users(&self) -> bool;
     /// Brings its report of a cluster up to date.

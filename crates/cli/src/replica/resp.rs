@@ -329,8 +329,8 @@ impl RedisPort for Port {
         self.sockets.on_changed(id, flags);
     }
 
-    fn drain(&mut self) -> bool {
-        self.server.drain(&mut self.sockets)
+    fn drain(&mut self, delays_save: bool) -> bool {
+        self.server.drain(&mut self.sockets, delays_save)
     }
 
     fn has_users(&self) -> bool {

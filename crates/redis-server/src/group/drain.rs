@@ -4,18 +4,27 @@
 use super::{RedisServer, Transport};
 use crate::clients::Order;
 
-/// The longest drain, in twentieths of a command's timeout. Its 3 s outlast a failover, and leave time to save the
-/// state before a container runtime kills the process.
+/// The longest drain, in twentieths of a command's timeout. Its 3 s outlast a failover.
 pub(super) const DRAIN: u64 = 12;
+
+/// The longest drain in nanoseconds if the group's state may be only in this process's memory. A container runtime
+/// kills the process 10 s after its signal, whatever the timeouts are, and the state has to be saved by then.
+const DRAIN_BEFORE_SAVE: u64 = 1_000_000_000;
 
 impl RedisServer {
     /// Begins to drain at the first call. Call it after each poll, until it returns true: the process may then end.
-    pub fn drain(&mut self, sockets: &mut dyn Transport) -> bool {
+    /// `delays_save`: the group's state is lost unless the process saves it afterwards.
+    pub fn drain(&mut self, sockets: &mut dyn Transport, delays_save: bool) -> bool {
         if !self.service.settings.has_port {
             return true;
         }
         if !self.service.is_draining() {
-            self.service.drains_until = Some(self.now().plus(self.service.span(DRAIN)));
+            let longest = if delays_save {
+                DRAIN_BEFORE_SAVE
+            } else {
+                self.service.span(DRAIN)
+            };
+            self.service.drains_until = Some(self.now().plus(longest));
             sockets.stop_listening();
             for id in self.service.hub.clients.ids() {
                 self.wake(id);

@@ -4,9 +4,9 @@ use super::lab::Lab;
 
 /// Returns whether the drain is over when the server has nothing more to do.
 fn drain(lab: &mut Lab) -> bool {
-    lab.server.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets, false);
     lab.settle();
-    lab.server.drain(&mut lab.sockets)
+    lab.server.drain(&mut lab.sockets, false)
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn commands_in_flight_get_their_replies_and_later_ones_are_not_executed() {
     let client = lab.connect();
     client.send(b"incr n\r\nmulti\r\nincr n\r\nexec\r\nget n\r\n");
     lab.poll();
-    lab.server.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets, false);
     assert_eq!(
         lab.say(&client, b"set late 1\r\n"),
         ":1 +OK +QUEUED *1 :2 $1 2 (closed)"
@@ -33,7 +33,7 @@ fn a_blocked_client_is_withdrawn_and_takes_no_element() {
     // The first push is in flight, and the worker's key is in the second.
     producer.send(b"multi\r\nlpush other a\r\nexec\r\nlpush jobs a\r\n");
     lab.poll();
-    lab.server.drain(&mut lab.sockets);
+    lab.server.drain(&mut lab.sockets, false);
     assert_eq!(lab.say(&worker, b""), "(closed)");
     assert_eq!(lab.machine.store().describe(0, b"jobs"), Some(("list", 1)));
     assert!(lab.server.service().hub.waiters.is_empty());
@@ -79,10 +79,21 @@ fn a_write_that_the_group_does_not_answer_is_reported_as_unknown() {
     lab.say(&client, b"incr n\r\n");
     assert!(!drain(&mut lab));
     lab.poll_after(3000);
-    assert!(lab.server.drain(&mut lab.sockets));
+    assert!(lab.server.drain(&mut lab.sockets, false));
     let reply = String::from_utf8(client.take()).unwrap();
     assert!(
         reply.starts_with("-UNKNOWN") && client.is_closed(),
         "{reply}"
     );
+}
+
+#[test]
+fn a_client_that_does_not_read_delays_the_save_of_the_only_state_by_a_second() {
+    let mut lab = Lab::new("");
+    let client = lab.sockets.connect(4);
+    client.send(b"incr n\r\nincr n\r\n");
+    lab.settle();
+    assert!(!lab.server.drain(&mut lab.sockets, true));
+    lab.poll_after(1000);
+    assert!(lab.server.drain(&mut lab.sockets, true));
 }
