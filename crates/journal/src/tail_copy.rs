@@ -295,6 +295,8 @@ impl<F: Files> DiskLog<F> {
     /// Completes the log of a primary that crashed from the copy in this directory, and clears the flag. Returns the
     /// copy's fault if the log needs a copy, and stays incomplete.
     ///
+    /// An unverified log gets the ops too, but keeps the flag: the original may have had later flags.
+    ///
     /// # Errors
     /// As [`DiskLog::sync`].
     pub fn complete_from(
@@ -302,7 +304,7 @@ impl<F: Files> DiskLog<F> {
         copy: impl Files,
         stored: &mut Stored,
     ) -> Result<Option<CopyFault>, DiskError> {
-        if !stored.is_incomplete() || stored.is_unverified() {
+        if !stored.is_incomplete() {
             return Ok(None);
         }
         let named = self.copy_name().map(|name| name.id);
@@ -310,7 +312,9 @@ impl<F: Files> DiskLog<F> {
             Ok(appends) => appends,
             Err(fault) => return Ok(Some(fault)),
         };
-        writes.push(Write::Dirty(None));
+        if !stored.is_unverified() {
+            writes.push(Write::Dirty(None));
+        }
         let mut completed = stored.clone();
         if writes
             .iter()

@@ -277,3 +277,21 @@ fn a_copy_completes_the_log_through_all_turns_of_its_files_and_only_if_it_joins(
         assert!(!copy.is_intact());
     }
 }
+
+#[test]
+fn an_unverified_log_gets_the_ops_of_its_copy_and_stays_flagged_and_unverified() {
+    let mut primary = Primary::new();
+    primary.order_and_log();
+    primary.order();
+    let files = primary.files.copy();
+    files.tamper(crate::mark::MARK, None);
+    let (mut log, found) = open(&files).unwrap();
+    let mut stored = found.unwrap().stored;
+    assert!(stored.op() < primary.author.stored.op());
+    let fault = log.complete_from(primary.memory.clone(), &mut stored);
+    assert_eq!(fault.unwrap(), None);
+    for stored in [stored, open(&files.copy()).unwrap().1.unwrap().stored] {
+        assert_eq!(stored.op(), primary.author.stored.op());
+        assert!(stored.is_incomplete() && stored.is_unverified());
+    }
+}

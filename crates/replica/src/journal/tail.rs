@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use electrode_journal::{CopyId, CopyName, DiskError, DiskLog, Found, TailCopy};
-use electrode_vr::{GroupId, ReplicaId, TailWrite};
+use electrode_vr::{GroupId, ReplicaId, Stored, TailWrite};
 
 use super::shared_memory::{self, boot_id, runtime_directory};
 use super::{Directory, directory};
@@ -82,7 +82,7 @@ impl Tail {
         let own = self.place(found.group).filter(|path| is_own(path));
         self.paths.extend(own.clone());
         let copies = match log.copy_name() {
-            Some(name) => self.find(name, found.stored.is_incomplete()),
+            Some(name) => self.find(name, &found.stored),
             None => own.into_iter().collect(),
         };
         for path in copies {
@@ -97,7 +97,7 @@ impl Tail {
     }
 
     /// The directories that may have the copy of this name.
-    fn find(&mut self, name: &CopyName, is_needed: bool) -> BTreeSet<PathBuf> {
+    fn find(&mut self, name: &CopyName, stored: &Stored) -> BTreeSet<PathBuf> {
         let path = path_of(&name.path);
         // The same tmpfs may be mounted elsewhere now.
         let moved = runtime_directory()
@@ -107,8 +107,14 @@ impl Tail {
         copies.retain(|path| is_own(path));
 
         let owner = path_of(&name.owner);
-        // A clone leaves the copy to the original.
-        if owner == self.owner || matches!(directory(owner).try_exists(), Ok(false)) {
+        let is_needed = stored.is_incomplete();
+        let is_heir = owner == self.owner || matches!(directory(owner).try_exists(), Ok(false));
+        if stored.is_unverified() && !is_heir {
+            // The original may be running, and have ops that its clone never had.
+            return BTreeSet::new();
+        }
+        // A clone leaves the copy to the original, also if it has taken the original's path: the operator may go back.
+        if is_heir && !(is_needed && stored.is_unverified()) {
             self.paths.extend(copies.clone());
         }
         if is_needed && copies.is_empty() {
