@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitCode, ExitStatus};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use electrode::Config;
 use electrode_config::{SHARDS_FILE, recorded_shards, with_shards};
 use electrode_replica::notify_manager;
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 
 use super::log::Words;
 use super::shard_count::{Wanted, look};
-use super::{Replica, directories, shards};
+use super::{Mode, Replica, directories, shards};
 use crate::arguments::{USAGE, config_path};
 use crate::signals::effects::{self, Effect, Receiver};
 use crate::supervised::{POLL, Process, Supervised};
@@ -51,6 +51,8 @@ struct Shard {
     number: u16,
     supervised: Supervised,
     child: Option<Child>,
+    /// Whether a process has crashed, and none has stopped in order since. Its last writes may then be on no disk.
+    has_crashed: bool,
 }
 
 impl Shard {
@@ -75,6 +77,10 @@ impl Shard {
         let status = self.child.as_mut().map_or(Ok(None), Child::try_wait)?;
         if let Some(status) = status {
             self.child = None;
+            // A process that can't start changes nothing in the state directory.
+            if status.code() != Some(USAGE.into()) {
+                self.has_crashed = !status.success();
+            }
             self.supervised.on_exit(status, |_| Some(RESTART));
         } else if let Some(timeout) = self.supervised.poll() {
             tracing::error!("shard {} has hung for {timeout:?}: ending it", self.number);
@@ -219,6 +225,7 @@ impl Supervisor<'_> {
                 number,
                 supervised: Supervised::new(&socket).context("creating a socket in $TMPDIR")?,
                 child: None,
+                has_crashed: false,
             });
         }
         Ok(())
@@ -321,6 +328,16 @@ impl Supervisor<'_> {
                 .filter(|it| is_repeated || is_first && !it.is_stopping);
             due.for_each(|it| it.signal(Signal::SIGTERM));
             is_first = false;
+        }
+        if self.arguments.durability == Mode::Adaptive
+            && let Some(shard) = self.shards.iter().find(|shard| shard.has_crashed)
+        {
+            bail!(
+                "shard {} didn't stop in order, so this machine's memory may have the only copy of its last writes. Don't \
+                 reboot it: start the replica again. A reboot is safe once `electrode status` shows that the other \
+                 replicas serve without this one",
+                shard.number
+            );
         }
         Ok(ExitCode::from(u8::from(has_failed)))
     }

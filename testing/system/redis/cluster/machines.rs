@@ -177,6 +177,22 @@ fn a_hung_shard_is_restarted_without_systemd() {
 }
 
 #[test]
+fn a_stop_fails_if_an_adaptive_shard_has_crashed_and_not_run_since() {
+    let mut machines = Machines::with(&[SMALL_LIMIT, "--durability=adaptive"]);
+    machines.configure([Some(0), None, None, None], 2);
+    machines.start(0);
+    machines.run("cluster check", "one owner");
+    let shard = wait_for("its process", || Some(machines.reports(1).first()?.pid));
+    // No later process of the shard gets past its configuration.
+    fs::write(machines.lab.config(), "damaged\n").unwrap();
+    signal(shard, Signal::SIGKILL);
+    machines.lab.wait_logged(0, "shard 1 can't start");
+    signal(machines.pid(0), Signal::SIGTERM);
+    assert_eq!(machines.running[0].as_mut().unwrap().wait(), Some(1));
+    machines.lab.wait_logged(0, "Don't reboot");
+}
+
+#[test]
 fn a_shard_is_restarted_and_a_machine_is_replaced() {
     let mut machines = started();
     let pids = |machines: &Machines| {
