@@ -128,9 +128,14 @@ pub(crate) fn is_reached(
 }
 
 /// Whether this machine can bind the address's host.
-pub(crate) fn is_local(mut address: SocketAddr) -> bool {
+fn is_local(mut address: SocketAddr) -> bool {
     address.set_port(0);
     UdpSocket::bind(address).is_ok()
+}
+
+/// Whether one of this machine's interfaces has the address. With `ip_nonlocal_bind` it can bind any other too.
+pub(crate) fn is_assigned(address: &SocketAddr) -> bool {
+    is_loopback(address) || interface_with(address.ip()).is_some()
 }
 
 fn is_loopback(address: &SocketAddr) -> bool {
@@ -158,8 +163,7 @@ fn remote_peers(
         let mut both = configured.into_iter().chain([listed]);
         both.find(|address| *address != NOWHERE)
     });
-    let is_remote = |peer: &SocketAddr| !is_loopback(peer) && interface_with(peer.ip()).is_none();
-    addresses.filter(is_remote).collect()
+    addresses.filter(|peer| !is_assigned(peer)).collect()
 }
 
 /// The address that the kernel's route to this peer sends from.

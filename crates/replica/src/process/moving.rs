@@ -14,7 +14,7 @@ use electrode_client::{GroupKey, Membership, MembershipError};
 use electrode_vr::{Epoch, ReplicaId, Standing, Time};
 
 use crate::clock::MS;
-use crate::own_address::{REPLY, is_local, is_reached};
+use crate::own_address::{REPLY, is_assigned, is_reached};
 
 /// The pause before each attempt, in nanoseconds.
 const SOON: u64 = 1000 * MS;
@@ -167,7 +167,7 @@ fn take_index_back(
     address: SocketAddr,
     successor: SocketAddr,
 ) -> Result<Next, Failure> {
-    if successor.ip() == address.ip() || !is_local(successor) {
+    if successor.ip() == address.ip() || !is_assigned(&successor) {
         return Ok(Next::Nothing);
     }
     let mut group = Membership::new(others, key)?.sending_from(address)?;
