@@ -1,8 +1,8 @@
-//! Compiles test binaries without optimisation.
+//! Compiles unit tests without optimisation.
 //!
 //! A package's `opt-level` also applies to its test targets, and cargo has no setting for those alone. So an
-//! optimised crate would be optimised a second time with its unit tests, which takes longer than they run. Tests of
-//! groups and simulations link the optimised libraries either way. xtask therefore acts as cargo's `RUSTC_WRAPPER`.
+//! optimised crate would be optimised a second time with its unit tests, which takes longer than most of them run.
+//! xtask therefore acts as cargo's `RUSTC_WRAPPER`.
 
 use std::env;
 use std::ffi::OsString;
@@ -15,7 +15,7 @@ use anyhow::{Context, Error, Result};
 const INNER_WRAPPER: &str = "ELECTRODE_INNER_RUSTC_WRAPPER";
 
 /// The crates whose unit tests compute for longer than their optimisation takes.
-const OPTIMISED: &[&str] = &["electrode_sim"];
+const OPTIMISED: &[&str] = &["electrode_sim", "electrode_store"];
 
 /// Makes this cargo call rustc through xtask.
 pub(super) fn wrap(cargo: &mut Command) -> Result<()> {
@@ -33,11 +33,16 @@ pub(crate) fn exec_if_wrapper() -> Option<Error> {
     Some(Error::new(error).context("starting rustc"))
 }
 
+/// Unit tests have the name of their crate. So do bpf-asm's other tests, which are long and compute little themselves.
+fn is_unoptimised(target: &str) -> bool {
+    target == "bpf_asm" || target.starts_with("electrode_") && !OPTIMISED.contains(&target)
+}
+
 /// The command for this call of rustc.
 fn command_line(inner: OsString, mut call: Vec<OsString>) -> Vec<OsString> {
     let mut names = call.windows(2).filter(|pair| pair[0] == "--crate-name");
-    let is_optimised = names.any(|pair| OPTIMISED.iter().any(|name| pair[1] == *name));
-    if call.iter().any(|word| word == "--test") && !is_optimised {
+    let name = names.next().and_then(|pair| pair[1].to_str());
+    if call.iter().any(|word| word == "--test") && name.is_some_and(is_unoptimised) {
         // The last one counts.
         call.push("-Copt-level=0".into());
     }
@@ -56,13 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn only_test_targets_lose_their_optimisation() {
+    fn only_unit_tests_lose_their_optimisation() {
         assert_eq!(
-            line("", "rustc --crate-name a --test"),
-            "rustc --crate-name a --test -Copt-level=0"
+            line("", "rustc --crate-name electrode_vr --test"),
+            "rustc --crate-name electrode_vr --test -Copt-level=0"
         );
         for call in [
-            "rustc --crate-name a",
+            "rustc --crate-name electrode_vr",
+            "rustc --crate-name core --test",
             "rustc --crate-name electrode_sim --test",
         ] {
             assert_eq!(line("", call), call);
