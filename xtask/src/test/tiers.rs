@@ -165,6 +165,9 @@ const SLOW: &[&str] = &[
 /// Suites that only compute. `cargo xtask test` runs them beside the last one, which mostly waits.
 pub(super) const COMPUTING: &[&str] = &["fastpath/interleavings", "sim/sim"];
 
+/// Further suites that use no file, command or socket.
+const PURE: &[&str] = &["parts/", "sim/operator", "store/lib", "transport/", "vr/"];
+
 pub(super) fn of(test: &str) -> Tier {
     let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
     if listed(CHILDREN) {
@@ -192,7 +195,8 @@ pub(super) fn takes(test: &str, setup: Setup) -> bool {
 /// Whether the gate repeats a test in the sandbox. A random search or a suite that only computes
 /// has the same result there.
 pub(super) fn needs_sandbox(test: &str) -> bool {
-    of(test) == Tier::Default && !COMPUTING.iter().any(|start| test.starts_with(start))
+    let mut computing = COMPUTING.iter().chain(PURE);
+    of(test) == Tier::Default && !computing.any(|start| test.starts_with(start))
 }
 
 /// The key by which suites are sorted.
@@ -213,6 +217,7 @@ pub(super) fn check(tests: &[String]) -> Result<()> {
         GATE,
         SLOW,
         COMPUTING,
+        PURE,
         WITH_SETUP,
         OWN_TOPOLOGY,
     ]
@@ -254,6 +259,7 @@ mod tests {
             GATE,
             SLOW,
             COMPUTING,
+            PURE,
             WITH_SETUP,
             OWN_TOPOLOGY,
         ]
