@@ -30,6 +30,10 @@ pub enum ErrorKind {
     Exists,
     /// The key to rename doesn't exist.
     NoSuchKey,
+    /// The user lacks a right.
+    NoPermission,
+    /// The key holds a value of another type.
+    WrongType,
     /// Any other error.
     Other,
 }
@@ -45,6 +49,8 @@ impl ErrorKind {
             ("UNKNOWN", _) => ErrorKind::OutcomeUnknown,
             (INCOMPLETE, _) => ErrorKind::Incomplete,
             (NOT_OWNER, _) => ErrorKind::NotOwner,
+            ("NOPERM", _) => ErrorKind::NoPermission,
+            ("WRONGTYPE", _) => ErrorKind::WrongType,
             ("BUSYKEY", _) => ErrorKind::Exists,
             ("ERR", "unknown command") => ErrorKind::UnknownCommand,
             ("ERR", "no such key") => ErrorKind::NoSuchKey,
@@ -85,6 +91,8 @@ mod tests {
             ("ERR unknown command", ErrorKind::UnknownCommand),
             ("BUSYKEY Target key name already exists.", ErrorKind::Exists),
             ("ERR Library NOTOWNER already exists", ErrorKind::Exists),
+            ("NOPERM the user was removed", ErrorKind::NoPermission),
+            ("WRONGTYPE Operation against", ErrorKind::WrongType),
             ("ERR no such key", ErrorKind::NoSuchKey),
             ("ERR unknown command 'TRYAGAIN'", ErrorKind::Other),
             ("", ErrorKind::Other),

@@ -8,6 +8,7 @@ use electrode_redis_machine::table::{self, Here, Place};
 use electrode_store::answer::Answer;
 use electrode_store::batch::{Marks, Words};
 use electrode_store::command::{Categories, Command, Flags};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::level;
 use electrode_vr::Time;
 
@@ -126,7 +127,7 @@ impl Connection {
                 .as_ref()
                 .is_some_and(|open| !open.is_plain()),
             Ok((command, ..)) => command.flags.contains(Flags::READS_SETTINGS) || is_admin(command),
-            Err(error) => error.starts_with("NOPERM"),
+            Err(error) => ErrorKind::of(error) == ErrorKind::NoPermission,
         }
     }
 

@@ -5,6 +5,7 @@
 
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::command::{Command, Flags, Group};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::finds_nothing;
 use electrode_vr::Time;
 
@@ -173,7 +174,7 @@ impl Connection {
         };
         // A key of another type ends no wait. The destination of a move is an exception.
         let first = Answers::new(answers).next();
-        let is_other_type = matches!(first, Some(Answer::Error(text)) if text.starts_with("WRONGTYPE"))
+        let is_other_type = matches!(first, Some(Answer::Error(text)) if ErrorKind::of(text) == ErrorKind::WrongType)
             && blocked.tried.is_some()
             && blocked.needs != Needs::GroupEntry
             && !Blocked::moves(blocked.command);
