@@ -2,7 +2,7 @@
 //! being a replica whose disk answers. At other times the primary's Prepares are lost though it is
 //! heard. Then another replica has to lead.
 
-use super::{DECIDES, DISKS, Rule, broken, checked, ended};
+use super::{DECIDES, DISKS, MENDED_IN, PROGRESS, Rule, broken, checked, ended, run_for};
 use crate::checks::Violation;
 use crate::plan::MS;
 use crate::world::World;
@@ -28,6 +28,7 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     if !world.plan.disk || world.plan.replicas == 1 || !world.whim(400) {
         return Ok(());
     }
+    await_laggards(world)?;
     let n = world.plan.replicas;
     // The primary's is among them, half of the time.
     let anybody = world.anybody();
@@ -68,6 +69,23 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
         world.mend_disk(node);
     }
     super::demand_progress(world)
+}
+
+/// Waits until no backup is far behind. Such a backup is one failure, and f hung disks would be too many beside it.
+fn await_laggards(world: &mut World) -> Result<(), Violation> {
+    let deadline = world.now + MENDED_IN;
+    let lags = |world: &World| {
+        let mut processes = (0..world.plan.replicas).filter_map(|node| world.process(node));
+        processes.any(|process| process.core().is_catching_up())
+    };
+    while lags(world) {
+        if world.now >= deadline {
+            let text = format!("a backup doesn't catch up: {}", world.describe());
+            return Err(broken(PROGRESS, text));
+        }
+        run_for(world, 20 * MS)?;
+    }
+    Ok(())
 }
 
 /// Simulated nanoseconds for the views whose primaries' disks hang, too. The disks of neighbours
