@@ -101,10 +101,16 @@ impl Stepped {
         (0..self.replicas()).filter_map(|node| self.world.process(node)?.equipment.journal.as_ref())
     }
 
-    /// Whether some replica's log waits for room.
+    /// The replicas whose log waits for room.
     #[must_use]
-    pub fn waits_for_room(&self) -> bool {
-        self.journals().any(Journal::waits_for_room)
+    pub fn full_disks(&self) -> Vec<usize> {
+        let is_full = |node: &usize| {
+            let process = self.world.process(*node);
+            process
+                .and_then(|it| it.equipment.journal.as_ref())
+                .is_some_and(Journal::waits_for_room)
+        };
+        (0..self.replicas()).filter(is_full).collect()
     }
 
     /// Whether every replica serves, and has room on its disk.

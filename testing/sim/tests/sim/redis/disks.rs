@@ -101,7 +101,7 @@ impl Run {
 
     fn step(&mut self) -> Result<(), Failure> {
         self.now += MS;
-        if self.group.waits_for_room() {
+        if !self.group.full_disks().is_empty() {
             self.count("waited for room");
         }
         self.group.run_until(self.now)
@@ -184,6 +184,15 @@ impl Run {
         Err(self.fail(&format!("{line} gets {last:?}")))
     }
 
+    /// Whether every replica serves within 10 s.
+    fn all_come_back(&mut self) -> Result<bool, Failure> {
+        let deadline = self.now + 10_000 * MS;
+        while !self.group.all_serve() && self.now <= deadline {
+            self.step()?;
+        }
+        Ok(self.group.all_serve())
+    }
+
     fn check_keys(&mut self) -> Result<(), Failure> {
         let Reply::Array(keys) = self.insist("keys k*")? else {
             return Err(self.fail("KEYS gives no array"));
@@ -237,7 +246,8 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
     run.group.set_faulty(false);
     run.write(500)?;
     run.writers = Default::default();
-    if has_other_program || run.random.chance(300) {
+    let adds_space = has_other_program || run.random.chance(300);
+    if adds_space {
         run.count("added space");
         (0..run.group.replicas()).for_each(|node| run.group.enlarge_disk(node, 2 * capacity));
         run.check_keys()?;
@@ -247,12 +257,19 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
         run.insist("flushall")?;
     }
     run.insist("set last value")?;
-    let deadline = run.now + 10_000 * MS;
-    while !run.group.all_serve() {
-        if run.now > deadline {
-            return Err(run.fail("a replica doesn't serve, or its disk stays low"));
-        }
-        run.step()?;
+    if run.all_come_back()? {
+        return Ok(run.counts);
     }
-    Ok(run.counts)
+    // The group takes writes again. But a replica whose disk was already full can't log the deletion, and needs space.
+    let full = run.group.full_disks();
+    if !adds_space && !full.is_empty() {
+        run.count("added space after deleting keys");
+        for node in full {
+            run.group.enlarge_disk(node, 2 * capacity);
+        }
+        if run.all_come_back()? {
+            return Ok(run.counts);
+        }
+    }
+    Err(run.fail("a replica doesn't serve, or its disk stays low"))
 }
