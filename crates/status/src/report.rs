@@ -97,6 +97,9 @@ pub struct StatusReport {
     /// more, or `receipts or disks`, whichever come first.
     #[serde(default)]
     pub commits_by: String,
+    /// Why a primary with adaptive durability commits by `disks` now.
+    #[serde(default)]
+    pub disks_reason: Option<String>,
     /// Committed ops that aren't on this replica's disk yet; 0 in memory mode.
     #[serde(default)]
     pub unsynced_ops: u64,

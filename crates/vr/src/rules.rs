@@ -472,6 +472,8 @@ rules! {
     OutdatedCopyRefused,
     /// A damaged record in a copy doesn't count as the copy's end.
     DamagedCopyRefused,
+    /// Receipts commit nothing while a committed op has waited for the disks for the whole window of loss.
+    LossWindowIsATime,
     /// Receipts commit nothing from an op on that needs the disks.
     BarrierWaitsForDisks,
     /// A view that may lack acknowledged ops records that.

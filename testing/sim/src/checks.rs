@@ -389,9 +389,12 @@ impl Checks {
                 let (acked, members) = (&self.acked, replica.members());
                 let mut verdict = quorum::counted(acked, members, now.view, now.commit, own);
                 if verdict.is_err() && self.adaptive.is_on {
+                    let moment = (now.view, self.at);
+                    let window = self.adaptive.within_window(acked, members, moment, own);
                     verdict = self
                         .adaptive
                         .counted(acked, members, (now.view, now.commit), own);
+                    self.require(adaptive::WINDOW, window);
                 }
                 self.require(quorum::RULE, verdict);
             }

@@ -11,6 +11,7 @@ mod hand_over;
 mod holders;
 mod loaded;
 mod loss;
+mod loss_window;
 mod narrow;
 mod observed;
 mod old_copies;
@@ -44,6 +45,7 @@ pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{
     run_recovery_under_load, run_slow_install, run_stalled_streams, run_stopped_primary,
 };
+pub use loss_window::run_loss_window;
 pub use narrow::{Narrow, run_narrow_links};
 pub use old_copies::run_old_copy;
 pub use power_cuts::{run_power_cuts, run_spoiled_copy};

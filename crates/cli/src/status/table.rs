@@ -166,9 +166,11 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
     }
     if report.durability == "adaptive" && report.role == "primary" {
         let (rule, ops) = (&report.commits_by, report.unsynced_ops);
+        let reason = report.disks_reason.as_ref();
+        let reason = reason.map_or(String::new(), |why| format!(" ({why})"));
         let _ = writeln!(
             text,
-            "  {index}: writes commit by {rule}; {ops} committed ops aren't synced here yet"
+            "  {index}: writes commit by {rule}{reason}; {ops} committed ops aren't synced here yet"
         );
     }
     if report.backup_leases && report.reads > 0 {

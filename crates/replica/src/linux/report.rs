@@ -176,6 +176,7 @@ impl Linux {
             commits_stalled: driver.core().commits_are_stalled(),
             lost_writes: self.outvoted.unconfirmed_loss(),
             commits_by: self.commit_rule(driver).to_owned(),
+            disks_reason: driver.core().disks_reason().map(str::to_owned),
             unsynced_ops: core
                 .durable
                 .map_or(0, |durable| core.commit.0.saturating_sub(durable.0)),

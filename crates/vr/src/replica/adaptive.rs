@@ -1,6 +1,7 @@
 //! Adaptive durability (docs/internals/adaptive.md): replicas sync behind the reply while a spare copy exists, and before
 //! it otherwise. This file connects the dirty flag and the primary's policy to the log.
 
+mod exposure;
 mod flag;
 mod loss;
 mod policy;
@@ -19,6 +20,7 @@ use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
 
+pub use exposure::LOSS_WINDOW_NS;
 pub(super) use flag::DirtyFlag;
 pub use loss::Loss;
 pub(super) use policy::Policy;
@@ -136,7 +138,7 @@ impl Replica<'_> {
         let most = OpNumber(synced.0 + self.config.limits.undurable_ops / 2);
         self.primary
             .policy
-            .decide(synced, held[others.saturating_sub(1)].min(most))
+            .decide(synced, held[others.saturating_sub(1)].min(most), self.now)
     }
 
     /// The log has grown after this op. Returns whether the write to the disk is put off.
@@ -165,7 +167,7 @@ impl Replica<'_> {
             if is_barrier {
                 self.primary.policy.on_barrier(OpNumber(op));
             } else if is_request(entry) {
-                self.primary.policy.on_request(self.now);
+                self.primary.policy.on_request(OpNumber(op), self.now);
             }
         }
     }
@@ -260,12 +262,35 @@ impl Replica<'_> {
         (self.peers[other.index()].knows(Feature::Receipts)).unwrap_or(self.config.terms.is_none())
     }
 
+    /// What keeps this primary from asking for receipts, besides its policy.
+    fn obstacle_to_receipts(&self) -> Option<&'static str> {
+        if self.declines_receipts {
+            Some("the primary's shared memory doesn't outlive its process")
+        } else if self.primary.turns_away() {
+            Some("the primary has stepped down")
+        } else {
+            let why = "there is no spare copy: too few voters keep up, or an upgrade is unfinished";
+            (!self.has_spare()).then_some(why)
+        }
+    }
+
+    /// Why this primary commits by disks, although it has adaptive durability.
+    #[must_use]
+    pub fn disks_reason(&self) -> Option<&'static str> {
+        let applies = self.config.is_adaptive() && self.is_in_office();
+        if !applies || self.syncing() != Syncing::BeforeReply {
+            return None;
+        }
+        let obstacle = self
+            .obstacle_to_receipts()
+            .or(self.primary.policy.obstacle(self.now));
+        Some(obstacle.unwrap_or("the dirty flag isn't on disk yet"))
+    }
+
     /// The primary chooses how to sync, and tells the voters.
     fn announce_policy(&mut self) {
-        let has_spare = self.primary.policy.is_active(self.now)
-            && !self.primary.turns_away()
-            && !self.declines_receipts
-            && self.has_spare();
+        let has_spare =
+            self.primary.policy.is_active(self.now) && self.obstacle_to_receipts().is_none();
         let policy = &mut self.primary.policy;
         if core::mem::take(&mut policy.copy_failed) || self.disk.hangs {
             policy.pause(self.now.plus(PAUSE_NS));

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use electrode_vr::{Members, Message, OpNumber, Replica, Snapshot, StateMachine, UnixTime, View};
+use electrode_vr::{
+    LOSS_WINDOW_NS, Members, Message, OpNumber, Replica, Snapshot, StateMachine, UnixTime, View,
+};
 
 use super::{Acked, Checks, Rule, Verdict, Violation, quorum};
 use crate::disk::Disk;
@@ -18,6 +20,14 @@ pub(crate) const REPORTED: Rule = Rule {
     name: "only a primary's power cut loses ops; they are the last ones, and the group reports since when",
     source: "docs/internals/adaptive.md, rules 52 and 53",
 };
+
+pub(crate) const WINDOW: Rule = Rule {
+    name: "receipts commit nothing while an op has been committed and unsynced for the window of loss",
+    source: "docs/internals/adaptive.md, rule 54",
+};
+
+/// A primary's clock may be slow by a sixteenth, and it executes an op a moment after it has decided it.
+const WINDOW_NS: u64 = LOSS_WINDOW_NS + LOSS_WINDOW_NS / 8;
 
 /// No violation: it stops the run, whose history has been cut, for the checks of the report.
 pub(crate) const CUT: Rule = Rule {
@@ -92,6 +102,24 @@ impl Adaptive {
                 .map_err(|text| format!("{text}; the op needs the disks"))?;
         }
         quorum::counted(&self.held, members, view, commit, OpNumber(0))
+    }
+
+    /// Whether a quorum's disks have all that was committed a window before this simulated time.
+    pub(super) fn within_window(
+        &self,
+        acked: &Acked,
+        members: Members,
+        (view, at): (View, u64),
+        own: OpNumber,
+    ) -> Verdict {
+        let mut commits = self.commits.iter().rev();
+        let Some((op, (since, ..))) = commits.find(|(_, (since, ..))| since + WINDOW_NS <= at)
+        else {
+            return Ok(());
+        };
+        let age_ms = (at - since) / 1_000_000;
+        quorum::counted(acked, members, view, *op, own)
+            .map_err(|text| format!("{text}; that op was committed {age_ms} ms ago"))
     }
 
     fn flagged(&self, disk: &Disk, node: usize) -> Verdict {

@@ -42,7 +42,7 @@ pub(super) fn after_any_loss(world: &mut World) -> Option<Result<Report, Violati
     Some(Err(broken(REPORTED, world.describe())))
 }
 
-fn plan_with_receipts(seed: u64, random: &mut Random) -> Plan {
+pub(super) fn plan_with_receipts(seed: u64, random: &mut Random) -> Plan {
     let mut plan = plan(seed, random).adaptive();
     (plan.timing.sync_delay, plan.loses_tails, plan.think) = (Timing::SYNC_DELAY, true, 6 * MS);
     (plan.delay, plan.disk_delay, plan.level) = (50 * US, 500 * US, crate::machine::ELAPSED);

@@ -460,3 +460,11 @@ fn groups_with_adaptive_durability_lose_writes_only_to_one_power_cut_of_all() {
     let reports: Vec<_> = (0..seeds() * 6 / 100).map(run).collect();
     assert!(reports.iter().any(|report| report.has_loss));
 }
+
+#[test]
+fn groups_with_adaptive_durability_keep_the_window_of_loss_on_disks_of_every_speed() {
+    let programs = programs();
+    for seed in 0..seeds() * 8 / 100 {
+        electrode_sim::run_loss_window(seed, &programs).unwrap();
+    }
+}

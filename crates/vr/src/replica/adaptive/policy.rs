@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use super::exposure::Exposure;
 use crate::ids::{OpNumber, Time};
 use crate::message::Syncing;
 use crate::rules::{Rule, kept};
@@ -24,6 +25,7 @@ pub(in crate::replica) struct Policy {
     decided: OpNumber,
     /// The ops above `synced` that commit only by disks.
     barriers: VecDeque<OpNumber>,
+    exposure: Exposure,
     active_until: Time,
     eager_until: Time,
     paused_until: Time,
@@ -37,7 +39,8 @@ pub(in crate::replica) struct Policy {
 
 impl Policy {
     /// The primary has ordered a client's write.
-    pub(super) fn on_request(&mut self, now: Time) {
+    pub(super) fn on_request(&mut self, op: OpNumber, now: Time) {
+        self.exposure.on_op(op, now);
         self.active_until = now.plus(IDLE_NS);
     }
 
@@ -57,6 +60,18 @@ impl Policy {
     pub(super) fn forget_times(&mut self, renew_at: Time) {
         (self.active_until, self.renew_at) = (Time(u64::MAX), renew_at);
         (self.eager_until, self.paused_until) = Default::default();
+        self.exposure = Exposure::default();
+    }
+
+    /// Why no receipts are asked for, even if there is a spare copy.
+    pub(super) fn obstacle(&self, now: Time) -> Option<&'static str> {
+        if self.exposure.is_slow() {
+            Some("the disks have taken more than 100 ms for a write")
+        } else if now < self.paused_until {
+            Some("the primary's disk has hung, or its copy in shared memory has failed")
+        } else {
+            (!self.is_active(now)).then_some("the group is idle")
+        }
     }
 
     pub(super) fn is_active(&self, now: Time) -> bool {
@@ -64,11 +79,14 @@ impl Policy {
     }
 
     /// The last committed op, given what a quorum has on disk and what one voter more holds.
-    pub(super) fn decide(&mut self, synced: OpNumber, held: OpNumber) -> OpNumber {
+    pub(super) fn decide(&mut self, synced: OpNumber, held: OpNumber, now: Time) -> OpNumber {
         self.synced = synced;
         while self.barriers.pop_front_if(|op| *op <= synced).is_some() {}
         let before_barrier = self.barriers.front().map(|op| OpNumber(op.0 - 1));
         self.held = held.min(before_barrier.unwrap_or(held));
+        if !self.exposure.admits(synced, self.held, now) {
+            self.held = OpNumber(0);
+        }
         self.held.max(synced)
     }
 
@@ -80,7 +98,7 @@ impl Policy {
             self.eager_until = now.plus(EAGER_NS);
         }
         let receipts_won = self.held > before || self.syncing == Syncing::Deferred;
-        let syncing = if !has_spare || !self.is_active(now) || now < self.paused_until {
+        let syncing = if !has_spare || self.obstacle(now).is_some() {
             Syncing::BeforeReply
         } else if receipts_won && self.eager_until <= now {
             Syncing::Deferred
@@ -96,8 +114,9 @@ mod tests {
     use super::*;
 
     fn step(policy: &mut Policy, ms: u64, synced: u64, held: u64) -> (u64, Syncing) {
-        let decided = policy.decide(OpNumber(synced), OpNumber(held));
-        policy.choose(Time(ms * 1_000_000), true);
+        let now = Time(ms * 1_000_000);
+        let decided = policy.decide(OpNumber(synced), OpNumber(held), now);
+        policy.choose(now, true);
         (decided.0, policy.syncing)
     }
 
@@ -105,7 +124,7 @@ mod tests {
     fn syncs_are_put_off_only_while_receipts_come_first() {
         let mut policy = Policy::default();
         assert_eq!(step(&mut policy, 0, 0, 0), (0, Syncing::BeforeReply));
-        policy.on_request(Time(0));
+        policy.on_request(OpNumber(1), Time(0));
         assert_eq!(step(&mut policy, 1, 1, 0), (1, Syncing::Eager));
         assert_eq!(step(&mut policy, 50, 1, 1), (1, Syncing::Eager));
         assert_eq!(step(&mut policy, 60, 1, 2), (2, Syncing::Deferred));
@@ -118,11 +137,11 @@ mod tests {
     #[test]
     fn receipts_commit_nothing_past_a_barrier() {
         let mut policy = Policy::default();
-        policy.on_request(Time(0));
+        policy.on_request(OpNumber(1), Time(0));
         policy.on_barrier(OpNumber(3));
         policy.on_barrier(OpNumber(6));
-        assert_eq!(step(&mut policy, 100, 1, 9), (2, Syncing::Eager));
-        assert_eq!(step(&mut policy, 200, 3, 9), (5, Syncing::Eager));
-        assert_eq!(step(&mut policy, 300, 6, 9), (9, Syncing::Deferred));
+        assert_eq!(step(&mut policy, 10, 1, 9), (2, Syncing::Eager));
+        assert_eq!(step(&mut policy, 30, 3, 9), (5, Syncing::Eager));
+        assert_eq!(step(&mut policy, 50, 6, 9), (9, Syncing::Deferred));
     }
 }
