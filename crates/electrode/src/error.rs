@@ -48,21 +48,21 @@ pub enum RunError {
 
 /// Why the running replica ended. The message says what happened and how to fix it.
 #[derive(Debug)]
-pub struct ReplicaError {
-    error: Box<electrode_replica::RunError>,
+pub struct ReplicaError(
+    Box<electrode_replica::RunError>,
     /// A remedy that only this crate knows; often empty.
-    remedy: &'static str,
-}
+    &'static str,
+);
 
 impl fmt::Display for ReplicaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.error, self.remedy)
+        write!(f, "{}{}", self.0, self.1)
     }
 }
 
 impl std::error::Error for ReplicaError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        self.error.source()
+        self.0.source()
     }
 }
 
@@ -85,8 +85,7 @@ impl ReplicaError {
             }
             _ => "",
         };
-        let error = Box::new(error);
-        ReplicaError { error, remedy }
+        ReplicaError(Box::new(error), remedy)
     }
 
     /// Whether another process holds the replica's port or its state directory.
@@ -94,7 +93,7 @@ impl ReplicaError {
     pub(crate) fn is_in_use(&self) -> bool {
         use electrode_replica::{RunError, StateError};
         matches!(
-            *self.error,
+            *self.0,
             RunError::Bind { .. } | RunError::State(StateError::Locked(_))
         )
     }
@@ -103,13 +102,13 @@ impl ReplicaError {
     #[must_use]
     pub fn was_removed(&self) -> bool {
         use electrode_replica::RunError;
-        matches!(*self.error, RunError::Stopped(Stopped::Removed { .. }))
+        matches!(*self.0, RunError::Stopped(Stopped::Removed { .. }))
     }
 
     /// Whether another start would fail in the same way until an operator has changed something.
     #[must_use]
     pub fn wants_a_person(&self) -> bool {
-        self.error.wants_a_person()
+        self.0.wants_a_person()
     }
 }
 

@@ -60,7 +60,7 @@ impl Conflicts {
         }
     }
 
-    /// Takes the next op that may change anything. `keys` names its keys, as [`StateMachine::keys`] does.
+    /// Takes the next op that may change anything. `keys` names its keys, as [`crate::StateMachine::keys`] does.
     pub fn push(
         &mut self,
         op: OpNumber,
@@ -99,7 +99,7 @@ impl Conflicts {
         self.time.0
     }
 
-    /// The last op that may change a read's result. `keys` names its keys, as [`StateMachine::keys`] does.
+    /// The last op that may change a read's result. `keys` names its keys, as [`crate::StateMachine::keys`] does.
     pub fn last_for(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8])) -> bool) -> OpNumber {
         let mut last = self.last_unnamed;
         let is_named = keys(&mut |key| {
