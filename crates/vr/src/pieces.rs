@@ -203,6 +203,7 @@ impl<A: Pieces, B: Pieces> Joined<A, B> {
     }
 
     /// An empty pair, whose second part starts from `second`.
+    #[doc(hidden)]
     #[must_use]
     pub fn empty_with(second: B) -> Joined<A, B> {
         Joined {
