@@ -28,14 +28,22 @@ fn set_disks(world: &mut World, sync_ns: u64) {
     }
 }
 
-/// Fails unless receipts commit in the next half second exactly if they are `expected` to.
+fn disks_reason(world: &World) -> Option<&'static str> {
+    (0..world.plan.replicas).find_map(|node| world.process(node)?.core().disks_reason())
+}
+
+/// Fails if receipts commit in the next half second, or if they are `expected` to and don't within 6 s. A probation lasts up
+/// to 4 s, and the pause after a disk that counted as hung 5 s.
 fn expect_receipts(world: &mut World, expected: bool, when: &str) -> Result<(), Violation> {
     let before = world.checks.adaptive.by_receipts;
-    run_for(world, 500 * MS)?;
+    for _ in 0..if expected { 12 } else { 1 } {
+        if world.checks.adaptive.by_receipts == before {
+            run_for(world, 500 * MS)?;
+        }
+    }
     let commits = world.checks.adaptive.by_receipts - before;
     if (commits > 0) != expected {
-        let reason =
-            (0..world.plan.replicas).find_map(|node| world.process(node)?.core().disks_reason());
+        let reason = disks_reason(world);
         let text =
             format!("{commits} commits by receipts {when}; the primary's reason: {reason:?}");
         return Err(broken(FOLLOWS_DISKS, text));
@@ -68,9 +76,7 @@ pub fn run_loss_window(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fai
         }
         // Disks that take no time at all would come before the receipts.
         set_disks(world, 10 * MS);
-        // With the simulator's short timeouts the slowest disks count as hung, which ends the receipts for 5 s.
-        let pause = if sync_ns >= 200 * MS { 5000 * MS } else { 0 };
-        run_for(world, 2 * sync_ns + pause + 500 * MS)?;
+        run_for(world, 2 * sync_ns + 500 * MS)?;
         expect_receipts(world, true, "after the disks got fast again")?;
         Ok(report(world))
     })
