@@ -76,7 +76,8 @@ pub fn run_loss_window(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fai
         }
         // Disks that take no time at all would come before the receipts.
         set_disks(world, 10 * MS);
-        run_for(world, 2 * sync_ns + 500 * MS)?;
+        // The syncs of a checkpoint that has begun are all still slow.
+        run_for(world, 6 * sync_ns)?;
         expect_receipts(world, true, "after the disks got fast again")?;
         Ok(report(world))
     })
