@@ -60,6 +60,8 @@ pub fn run_loss_window(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fai
     let mut plan = plan_with_receipts(seed, &mut random);
     // The bound on ops must not end the receipts before the window does.
     plan.limits.undurable_ops = 4096;
+    // Nor must a barrier, which one op in 23 is.
+    plan.think = 120 * MS;
     let sync_ns = SYNC_MS[seed as usize % SYNC_MS.len()] * MS;
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 300 * MS + random.below(20 * MS))?;
