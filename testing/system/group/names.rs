@@ -187,6 +187,11 @@ fn a_member_that_an_earlier_release_had_listed_at_such_an_address_returns_with_i
         start(&mut group, lost, &[own]);
         group.wait_ready();
         assert_real_addresses(&group);
-        assert_eq!(group.logged(lost, "rejoining group"), 1);
+        assert_eq!(
+            group.logged(lost, "rejoining group"),
+            1,
+            "{}",
+            group.describe()
+        );
     }
 }

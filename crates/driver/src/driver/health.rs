@@ -45,6 +45,13 @@ impl Driver<'_> {
             || self.health(disk_is_full) == Health::LeftBehind
     }
 
+    /// Whether the core has entered a view that isn't on disk yet. A crash would take the replica back, at a first start
+    /// to an empty directory.
+    #[must_use]
+    pub fn is_entering_view(&self) -> bool {
+        self.gate.is_some() && self.core.status_and_view().0 == Status::Normal
+    }
+
     /// Its health. `disk_is_full`: the log waits for room.
     #[must_use]
     pub fn health(&self, disk_is_full: bool) -> Health {

@@ -143,7 +143,7 @@ impl Linux {
             usage: Some(self.usage.report(now, space)),
             status: status.to_owned(),
             reason: self.reason(driver, core.reason),
-            catching_up: driver.health(self.disk_is_full()).lags(),
+            catching_up: driver.health(self.disk_is_full()).lags() || driver.is_entering_view(),
             stopping: self.is_stopping,
             role: role.to_owned(),
             epoch: epoch.number,
