@@ -478,6 +478,20 @@ rules! {
     BarrierWaitsForDisks,
     /// A view that may lack acknowledged ops records that.
     LossRecorded,
+    /// An operator's permission starts no view without a quorum of verified logs.
+    PermissionNeedsVerifiedLogs,
+    /// A permission counts only for the last normal view that it names.
+    PermissionNamesView,
+    /// A permission waits for the vote of a voter that has returned.
+    PermissionAwaitsReturned,
+    /// A view that starts without a member uses up the op numbers which that member may have executed.
+    LostNumbersUsedUp,
+    /// A replica saves the ops that it holds beyond a recorded loss.
+    GivenUpOpsSaved,
+    /// An archive gets only ops that a quorum has synced.
+    ArchivedWhenSynced,
+    /// A backup that loses a few Prepares at random gets no unicast copies.
+    RandomLossIsNoBadPath,
     /// The numbers of ops rise after a loss.
     LossRaisesNumbers,
     /// All sessions end at a loss.

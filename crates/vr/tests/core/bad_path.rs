@@ -36,16 +36,30 @@ fn rule_25_a_backup_that_doubts_a_working_primary_is_sent_to_plainly() {
 }
 
 #[test]
-fn rule_25_a_backup_that_asks_for_what_was_sent_is_sent_to_plainly() {
-    let mut bench = primary();
-    let ask = Message::GetState(GetState {
-        view: View(0),
-        nonce: Nonce(3),
-        after: OpNumber(0),
-        sign: LifeSign(0),
-    });
-    bench.hear(2, ask);
-    assert_eq!(plainly(&mut bench), [2]);
+fn rule_25_only_a_backup_that_requests_most_ops_is_sent_to_plainly() {
+    for (missed_of_four, fallback) in [(2, vec![]), (4, vec![2])] {
+        let mut bench = primary();
+        let mut number = 0;
+        for nonce in 0..4 {
+            assert_eq!(plainly(&mut bench), []);
+            bench.now = bench.now.plus(15 * MS);
+            for _ in 0..4 {
+                number += 1;
+                bench.request(1, number, "op");
+                bench.flush();
+                let op = bench.replica.op().0;
+                bench.hear(1, prepare_ok(0, op, op));
+            }
+            let request = Message::GetState(GetState {
+                view: View(0),
+                nonce: Nonce(nonce),
+                after: OpNumber(bench.replica.op().0 - missed_of_four),
+                sign: LifeSign(0),
+            });
+            bench.hear(2, request);
+        }
+        assert_eq!(plainly(&mut bench), fallback);
+    }
 }
 
 #[test]

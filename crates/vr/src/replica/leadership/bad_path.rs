@@ -3,11 +3,12 @@
 //! A primary's broadcast leaves once, and a program in its kernel makes the copies. If copies are
 //! lost on their way (by a filter, or a wrong neighbour address), a backup hears nothing, and the
 //! replicas that hear enough deny it every pre-vote. Such a backup complains without knowing it: it
-//! asks for a view change that no other replica wants, or for ops that the primary has sent. The
-//! primary then sends plain messages to it as well, for a while that doubles with each further
-//! complaint.
+//! asks for a view change that no other replica wants, or for most ops that the primary has sent.
+//! The primary then sends plain messages to it as well, for a while that doubles with each further
+//! complaint. Random loss is no bad path: fetching a few ops costs less than sending all of them twice.
 
-use crate::ids::{ReplicaId, Time};
+use crate::config::Timing;
+use crate::ids::{Nonce, OpNumber, ReplicaId, Time};
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
@@ -23,9 +24,74 @@ pub(in crate::replica) struct Plainly {
     until: Time,
     /// How long the latest such time was, in nanoseconds.
     length: u64,
+    gaps: Option<Gaps>,
+}
+
+/// Fewer gaps than this say nothing about a path.
+const LEAST_GAPS: u32 = 4;
+
+/// A backup's recent requests for ops that it has missed.
+#[derive(Clone, Copy, Debug, Hash)]
+struct Gaps {
+    /// The time of the first request, and the log's last op then. Its own ops don't count, since a stall may be their cause.
+    since: Time,
+    first: OpNumber,
+    /// The nonce of the latest request, and the log's last op at that time.
+    nonce: Nonce,
+    last: OpNumber,
+    count: u32,
+    /// How many of the ops from `first` to `last` the backup has requested.
+    requested: u64,
+}
+
+impl Plainly {
+    /// The backup requests the log from `after` to its `last` op. Returns whether the copies miss most ops.
+    fn on_gap(
+        &mut self,
+        nonce: Nonce,
+        after: OpNumber,
+        last: OpNumber,
+        now: Time,
+        timing: &Timing,
+    ) -> bool {
+        // A gap during the fallback shows that the fallback doesn't help.
+        if now < self.until || self.gaps.is_some_and(|gaps| gaps.nonce == nonce) {
+            return false;
+        }
+        let period = timing.view_change.saturating_mul(2);
+        self.gaps
+            .take_if(|gaps| gaps.since.plus(period) < now || gaps.last > last);
+        let gaps = self.gaps.get_or_insert(Gaps {
+            since: now,
+            first: last,
+            nonce,
+            last,
+            count: 0,
+            requested: 0,
+        });
+        gaps.requested += last.0 - after.max(gaps.last).0;
+        gaps.count += 1;
+        (gaps.nonce, gaps.last) = (nonce, last);
+        let is_bad = |gaps: &mut Gaps| {
+            gaps.count >= LEAST_GAPS
+                && gaps.since.plus(timing.heartbeat) <= now
+                && 4 * gaps.requested > 3 * (gaps.last.0 - gaps.first.0)
+        };
+        self.gaps.take_if(is_bad).is_some()
+    }
 }
 
 impl Replica<'_> {
+    /// A backup requests the ops after one that this log has.
+    pub(in crate::replica) fn on_gap(&mut self, from: ReplicaId, nonce: Nonce, after: OpNumber) {
+        let plainly = &mut self.peers[from.index()].plainly;
+        if plainly.on_gap(nonce, after, self.log.op(), self.now, &self.config.timing)
+            || !kept(Rule::RandomLossIsNoBadPath)
+        {
+            self.on_complaint(from);
+        }
+    }
+
     /// A backup has shown that it lacks messages that were sent to it.
     pub(in crate::replica) fn on_complaint(&mut self, from: ReplicaId) {
         let leads = self.status == Status::Normal && self.is_primary();

@@ -240,7 +240,7 @@ impl Replica<'_> {
             return self.ignore_get_state();
         }
         self.peers[from.index()].joined = true;
-        self.on_complaint(from);
+        self.on_gap(from, nonce, after);
         let may_replay = after > OpNumber(0) || self.settings_since() == OpNumber(0);
         if self.log.digest_at(after).is_none() || !may_replay {
             self.release_pinned();
