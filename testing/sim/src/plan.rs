@@ -523,6 +523,25 @@ impl Plan {
         self
     }
 
+    /// The same with the features that the seed chooses. Each even seed has all those of the production set-up.
+    #[cfg(feature = "cli")]
+    #[must_use]
+    pub fn with_seeded_features(mut self) -> Plan {
+        let mut random = Random::new(self.seed ^ 0xfea7);
+        let is_production = self.seed.is_multiple_of(2);
+        let features: [fn(Plan) -> Plan; 3] =
+            [Plan::encrypted, Plan::reading_everywhere, Plan::observed];
+        for feature in features {
+            if is_production || random.chance(400) {
+                self = feature(self);
+            }
+        }
+        if is_production || random.chance(250) {
+            self = self.adaptive();
+        }
+        self
+    }
+
     /// The same with one client that makes one request after the other, so that the order of ops
     /// doesn't depend on timing.
     #[must_use]
