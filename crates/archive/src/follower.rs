@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use electrode_client::GroupKey;
 use electrode_journal::sources::{DEPOSED_MS, Fetched};
 use electrode_replica::saved::{self, now};
-use electrode_vr::{GroupId, Nonce, OpNumber, UnixTime};
+use electrode_vr::{GroupId, LogChunk, LogEnd, Nonce, OpNumber, UnixTime};
 
 use super::access::Access;
 use super::manifest::{Checkpoint, Manifest};
@@ -50,9 +50,9 @@ struct Follower {
     retention_ms: u64,
     writer: Writer,
     replicas: Replicas,
-    checkpoint: Option<JoinHandle<Result<Checkpoint>>>,
-    /// One that waits until the log has reached it.
-    fetched: Option<Checkpoint>,
+    checkpoint: Option<JoinHandle<Result<(Checkpoint, LogEnd)>>>,
+    /// One that waits until the log has reached it, and its place in the log.
+    fetched: Option<(Checkpoint, LogEnd)>,
     /// No checkpoint starts before this time.
     checkpoint_at: Instant,
     /// How far the archive has come, and since when.
@@ -173,12 +173,9 @@ impl Follower {
         let mut is_behind = false;
         match self.replicas.fetch(self.writer.durable, Some(end.op))? {
             Fetched::Nothing => {}
+            Fetched::Chunk(chunk) if chunk.after != end => self.set_aside(chunk.end)?,
             Fetched::Chunk(chunk) => {
-                ensure!(
-                    chunk.after == end,
-                    "the group's log differs from the archive's at op {}; start a new archive in another directory",
-                    end.op
-                );
+                self.fetched.take_if(|(_, at)| contradicts(&chunk, *at));
                 self.writer.append(&chunk)?;
                 is_behind = self
                     .replicas
@@ -205,6 +202,23 @@ impl Follower {
             last.complete_until = last.complete_until.max(time);
         }
         Ok(is_behind)
+    }
+
+    /// The group's log lacks the archive's last op. If the group has recorded a loss, the archive keeps its ops, and goes on
+    /// after a gap. `next` is a later place in the group's log.
+    fn set_aside(&mut self, next: LogEnd) -> Result<()> {
+        let last = self.writer.end().op;
+        ensure!(
+            self.replicas.has_recorded_loss()?,
+            "the group's log differs from the archive's at op {last}; start a new archive in another directory"
+        );
+        self.writer.skip_to(next)?;
+        log!(
+            "warning: the group has lost the archive's last ops, up to op {last}. They stay in the archive, which goes on \
+             after op {}. No moment from the loss until the next checkpoint can be restored",
+            next.op
+        );
+        Ok(())
     }
 
     /// The configuration's replicas may all have been replaced, or may have come back.
@@ -261,7 +275,10 @@ impl Follower {
                 }
             }
         }
-        if let Some(checkpoint) = self.fetched.take_if(|it| it.op <= self.writer.end().op) {
+        if let Some((checkpoint, _)) = self
+            .fetched
+            .take_if(|(_, at)| at.op <= self.writer.end().op)
+        {
             self.writer.add(checkpoint)?;
             log!(
                 "saved a checkpoint of op {}, at {}",
@@ -292,13 +309,17 @@ fn fetch_checkpoint(
     key: GroupKey,
     group: GroupId,
     path: &Path,
-) -> Result<Checkpoint> {
+) -> Result<(Checkpoint, LogEnd)> {
     let bytes = saved::save(addresses, key, None, path, TIMEOUT, |_, _| {})?.bytes;
     let (about, state) = saved::open(path)?;
     ensure!(about.group == group, "another group answers");
-    Ok(Checkpoint {
-        op: state.checkpoint.op,
-        time: state.checkpoint.times()?.now(),
-        bytes,
-    })
+    let (op, digest) = (state.checkpoint.op, state.checkpoint.log_digest);
+    let time = state.checkpoint.times()?.now();
+    Ok((Checkpoint { op, time, bytes }, LogEnd { op, digest }))
+}
+
+/// Whether the chunk has another op in this place. A replica whose disk hangs gives a checkpoint that a loss can take back.
+fn contradicts(chunk: &LogChunk, place: LogEnd) -> bool {
+    let has_place = chunk.after.op < place.op && place.op <= chunk.end.op;
+    has_place && !(chunk.entries().into_iter().flatten()).any(|(end, _)| end == place)
 }

@@ -86,6 +86,15 @@ impl Replicas {
         self.all.iter().map(|it| it.address).collect()
     }
 
+    /// Whether a replica's status shows that the group has ever recorded a loss.
+    pub(super) fn has_recorded_loss(&self) -> Result<bool> {
+        let answers = ask_group(&self.addresses(), Duration::from_secs(3))?;
+        let mut reports = answers
+            .iter()
+            .filter_map(|answer| answer.report.as_ref().ok());
+        Ok(reports.any(|report| report.latest_loss_op.is_some()))
+    }
+
     fn now(&self) -> Time {
         Time(u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }

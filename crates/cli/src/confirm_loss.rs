@@ -1,4 +1,5 @@
-//! `electrode confirm-loss`: clears the report that a power cut may have cost writes (docs/operating/recovery.md).
+//! `electrode confirm-loss`: clears the report that a power cut may have cost writes, or accepts such a loss so that a
+//! majority goes on (docs/operating/recovery.md).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -6,7 +7,8 @@ use std::time::Duration;
 
 use argh::FromArgs;
 use electrode::ClientKey;
-use electrode_client::{GroupKey, Membership};
+use electrode_client::{GroupKey, Membership, MembershipError};
+use electrode_vr::{Loss, MAX_REPLICAS, ReplicaId};
 
 use crate::arguments::Time;
 use crate::cluster::all_covered;
@@ -18,7 +20,9 @@ use crate::member::{config_and_keys, exit_code, known_addresses};
     subcommand,
     name = "confirm-loss",
     note = "With --durability adaptive, a power cut of all machines at once may cost the last writes. The group serves again by \
-            itself, but `electrode status` and an alert report the loss until you run this. It changes no data.",
+            itself, but `electrode status` and an alert report the loss until you run this. It changes no data.\n\n\
+            If a voter doesn't return after such a power cut, the others wait for it. With --without they go on, and give up \
+            the writes that no majority had synced. That loss is reported too, until you run this again without --without.",
     error_code(1, "the confirmation was refused or timed out"),
     error_code(2, "the command line, the configuration or the key is wrong"),
     error_code(3, "the group doesn't answer")
@@ -32,6 +36,10 @@ pub(crate) struct ConfirmLoss {
     /// otherwise none)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
+
+    /// the indexes of the voters that won't return soon, such as 2 or 3,4
+    #[argh(option, from_str_fn(indexes))]
+    without: Option<Absent>,
 
     /// how long to wait for each shard (default: 10s)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
@@ -48,27 +56,76 @@ pub(crate) fn run(arguments: &ConfirmLoss) -> ExitCode {
     )
 }
 
+/// The voters of `--without`.
+#[derive(Debug)]
+struct Absent(Vec<ReplicaId>);
+
+fn indexes(text: &str) -> Result<Absent, String> {
+    let parsed = text.split(',').map(|index| {
+        let index = index
+            .trim()
+            .parse()
+            .ok()
+            .filter(|index| usize::from(*index) < MAX_REPLICAS);
+        index.map(ReplicaId)
+    });
+    let absent = parsed.collect::<Option<_>>().map(Absent);
+    absent.ok_or_else(|| {
+        format!("expected indexes of replicas below {MAX_REPLICAS}, such as 2 or 3,4")
+    })
+}
+
+fn describe(loss: Loss) -> String {
+    let time = std::time::UNIX_EPOCH + Duration::from_millis(loss.after.0);
+    let time = humantime::format_rfc3339_millis(time);
+    format!("the writes from {time} until the failure may be lost")
+}
+
 fn confirm(arguments: &ConfirmLoss) -> anyhow::Result<()> {
     let (file, keys) = config_and_keys(
         arguments.config.clone(),
         arguments.group_key_file.as_deref(),
     )?;
     let (key, encrypts) = (keys.own, file.encrypt);
-    for (name, config) in all_covered(&file, ClientKey::of_group(key).as_ref())? {
-        let mut group = Membership::new(&known_addresses(&config)?, GroupKey { key, encrypts })?;
-        match group
-            .confirm_loss(arguments.timeout.0)
-            .inspect_err(|_| eprint!("{name}"))?
-        {
-            None => println!("{name}there is no loss to confirm"),
-            Some(loss) => {
-                let time = std::time::UNIX_EPOCH + Duration::from_millis(loss.after.0);
-                println!(
-                    "{name}confirmed: the writes from {} until the failure may be lost",
-                    humantime::format_rfc3339_millis(time)
-                );
+    let client_key = ClientKey::of_group(key);
+    let mut done = 0;
+    let mut failure = None;
+    // Shards that wait may not know all others. So the cluster is listed again when they serve.
+    loop {
+        let groups = all_covered(&file, client_key.as_ref())?;
+        if groups.len() <= done {
+            return failure.map_or(Ok(()), Err);
+        }
+        for (name, config) in &groups[done..] {
+            let mut group = Membership::new(&known_addresses(config)?, GroupKey { key, encrypts })?;
+            match confirm_in(&mut group, arguments) {
+                Ok(outcome) => println!("{name}{outcome}"),
+                Err(error) if name.is_empty() => return Err(error.into()),
+                Err(error) => {
+                    eprintln!("{name}{error}");
+                    let error = anyhow::Error::from(error).context("not all shards are done");
+                    failure.get_or_insert(error);
+                }
             }
         }
+        done = groups.len();
     }
-    Ok(())
+}
+
+/// Returns what has happened in one group.
+fn confirm_in(group: &mut Membership, arguments: &ConfirmLoss) -> Result<String, MembershipError> {
+    let timeout = arguments.timeout.0;
+    Ok(match &arguments.without {
+        None => match group.confirm_loss(timeout)? {
+            None => "there is no loss to confirm".into(),
+            Some(loss) => format!("confirmed: {}", describe(loss)),
+        },
+        Some(Absent(absent)) => match group.start_without(absent, timeout)? {
+            None => "the group serves, and reports no loss".into(),
+            Some(loss) => format!(
+                "the group serves; {}. When you have checked them, `electrode confirm-loss` clears this report",
+                describe(loss)
+            ),
+        },
+    })
 }

@@ -36,6 +36,9 @@ const ANSWERING: Duration = Duration::from_millis(500);
 /// again, since a change of the primary may have dropped an op that was never committed.
 const CATCHING_UP: Duration = Duration::from_secs(1);
 
+/// How long a backup of one replica waits for the group to have a primary. After that it takes what the replica has.
+const ELECTING: Duration = Duration::from_secs(2);
+
 /// Why a state isn't saved, or isn't given to a replica.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -211,11 +214,13 @@ fn begin_within(
     replica: Option<usize>,
     timeout: Duration,
 ) -> Result<(StateReader, StatusReport), SavedError> {
-    let until = Instant::now() + timeout;
+    let begun = Instant::now();
+    let until = begun + timeout;
     loop {
         let answers = ask_group(addresses, ANSWERING);
         let answers = answers.map_err(|error| SavedError::Group(error.into()))?;
-        match begin(&answers, key, replica) {
+        let awaits_primary = replica.is_none() || begun.elapsed() < ELECTING.min(timeout / 2);
+        match begin(&answers, key, replica, awaits_primary) {
             Err(SavedError::Group(MembershipError::NotYet(_) | MembershipError::Silent))
                 if Instant::now() < until => {}
             // A voter that is busy or restarts may complete the quorum.
@@ -229,11 +234,12 @@ fn begin_within(
     }
 }
 
-/// Chooses a replica, and has it take a checkpoint.
+/// Chooses a replica, and has it take a checkpoint. Unless it `awaits_primary`, a quorum without a primary counts as none.
 fn begin(
     answers: &[Answer],
     key: GroupKey,
     replica: Option<usize>,
+    awaits_primary: bool,
 ) -> Result<(StateReader, StatusReport), SavedError> {
     let known = answers.iter().filter_map(|answer| {
         let report = answer.report.as_ref().ok()?;
@@ -256,7 +262,9 @@ fn begin(
         answer.votes && has_state && source.is_none_or(|(_, it)| it.group == report.group)
     });
     let voters = answers.iter().filter(|answer| answer.votes).count();
-    let quorum = witnesses.clone().count() > voters / 2;
+    let has_primary = (witnesses.clone())
+        .any(|(_, report)| report.status == "normal" && report.role == "primary");
+    let quorum = witnesses.clone().count() > voters / 2 && (has_primary || awaits_primary);
     if !quorum && replica.is_none() {
         let answer = witnesses.count();
         return Err(SavedError::NoQuorum { answer, voters });

@@ -107,6 +107,12 @@ pub struct StatusReport {
     /// clears it.
     #[serde(default)]
     pub possible_loss_after_ms: Option<u64>,
+    /// The op that records the group's latest such loss, confirmed or not.
+    #[serde(default)]
+    pub latest_loss_op: Option<u64>,
+    /// The absent voters that a majority waits for after such a failure. `electrode confirm-loss --without` ends the wait.
+    #[serde(default)]
+    pub awaited_voters: Vec<u8>,
 
     /// Prepares that were refused since too many ops waited for the disk.
     #[serde(default)]

@@ -272,7 +272,9 @@ impl Limits {
     /// acknowledged.
     pub(crate) fn log_ops(&self) -> u64 {
         let uncommitted = self.uncommitted().saturating_mul(2);
-        self.executed_ops().saturating_add(uncommitted + RING_OPS)
+        // A recorded loss is padded with fewer than `undurable_ops` entries.
+        let unexecuted = uncommitted + RING_OPS + self.undurable_ops;
+        self.executed_ops().saturating_add(unexecuted)
     }
 
     /// The most Prepares in flight, on any link.

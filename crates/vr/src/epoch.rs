@@ -112,6 +112,13 @@ pub enum Wish {
     },
     /// The operator knows of the loss that this op recorded.
     ConfirmLoss(OpNumber),
+    /// A majority that waits for these voters may start a view without them, and give up the ops that only they have.
+    StartWithout {
+        /// The voters that won't return soon.
+        absent: Vec<ReplicaId>,
+        /// The majority's last normal view, from a [`GroupReply::Waiting`]. Without it the request starts no view.
+        last_normal: Option<View>,
+    },
 }
 
 impl Wish {
@@ -161,6 +168,8 @@ pub enum GroupReply {
     Log(crate::LogReply),
     /// The loss that isn't confirmed yet.
     Loss(Option<crate::Loss>),
+    /// The reply to [`Wish::StartWithout`]. A new primary that lacks only the permission names the last normal view.
+    Waiting(Option<View>),
 }
 
 /// Encodes into one allocation. A vector would grow in steps, and be copied at the end.

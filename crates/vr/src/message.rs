@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{ClientId, Digest, LifeSign, OpNumber, RequestNumber, UnixTime, View};
 use crate::payload::Payload;
 
-pub use adaptive::{PrepareHeld, SyncPolicy, Syncing};
+pub use adaptive::{GetSynced, PrepareHeld, SyncPolicy, Synced, Syncing};
 pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
 pub use new_epoch::NewEpoch;
@@ -158,7 +158,7 @@ macro_rules! each_message {
             NewEpoch
             StateDigests
             Renew RenewOk GetReadIndex ReadIndex Receipt
-            PrepareHeld SyncPolicy
+            PrepareHeld SyncPolicy GetSynced Synced
         }
     };
 }
@@ -195,6 +195,8 @@ impl Message {
             Message::Receipt(it) => Some(it.view),
             Message::PrepareHeld(it) => Some(it.0.view),
             Message::SyncPolicy(it) => Some(it.view),
+            Message::GetSynced(request) => Some(request.view),
+            Message::Synced(reply) => Some(reply.view),
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => None,
             Message::StateDigests(_) => None,
         }
@@ -232,6 +234,8 @@ impl Message {
             | Message::Receipt(_)
             | Message::PrepareHeld(_)
             | Message::SyncPolicy(_)
+            | Message::GetSynced(_)
+            | Message::Synced(_)
             | Message::NewEpoch(_) => None,
         }
     }

@@ -535,6 +535,8 @@ impl<'m> Replica<'m> {
             Message::Receipt(receipt) => self.on_receipt(from, receipt),
             Message::PrepareHeld(receipt) => self.on_prepare_held(from, receipt),
             Message::SyncPolicy(policy) => self.on_sync_policy(from, policy),
+            Message::GetSynced(request) => self.on_get_synced(from, request),
+            Message::Synced(reply) => self.on_synced(from, reply),
             // Taken in any status, or by a recovering replica alone.
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {}
             Message::Recovery(_) | Message::RecoveryResponse(_) | Message::NewEpoch(_) => {}

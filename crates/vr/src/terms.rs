@@ -29,6 +29,9 @@ pub(crate) const LEASES: &str = "leases";
 /// The setting by which a release says that a new group may begin above level 0 (protocol.md, rule 48).
 pub const FOUNDS: &str = "founds";
 
+/// The setting by which a release says that it replies to GetSynced (docs/internals/adaptive.md, rule 56).
+pub(crate) const SYNCED: &str = "synced";
+
 /// The setting by which a replica says that it keeps no log on disk. The others don't name it.
 pub const IN_MEMORY: &str = "in_memory";
 
@@ -68,6 +71,7 @@ impl Terms {
             .with("reply_bytes", limits.reply_bytes)
             .with("session_requests", limits.session_requests)
             .with("sessions", limits.sessions)
+            .with(SYNCED, "yes")
     }
 
     /// Adds one more setting.

@@ -188,4 +188,6 @@ kinds! {
     Receipt = 36,
     PrepareHeld = 37,
     SyncPolicy = 38,
+    GetSynced = 39,
+    Synced = 40,
 }

@@ -106,7 +106,8 @@ impl Backup {
             | GroupReply::Members(_)
             | GroupReply::Everything(..)
             | GroupReply::Log(_)
-            | GroupReply::Loss(_) => {}
+            | GroupReply::Loss(_)
+            | GroupReply::Waiting(_) => {}
         }
         let shown = self.shown?;
         if (self.content.len() as u64) < shown.length {

@@ -578,6 +578,8 @@ impl Client {
             Reply::NoSession if newest => {
                 let (since, used) = self.used;
                 let stays = if used { self.idle } else { self.unused };
+                // A run may go on after a recorded loss, which ends all sessions.
+                self.begin_session();
                 // The replicas' clocks are a little wrong.
                 if now - since < stays / 4 * 3 {
                     return Err(format!(
@@ -586,7 +588,6 @@ impl Client {
                         (now - since) / MS
                     ));
                 }
-                self.begin_session();
             }
             Reply::NotRead => {
                 return Err(format!(

@@ -56,6 +56,8 @@ pub struct Bounds {
     pub disk: bool,
     /// With `disk`: adaptive durability, without programs. A crash is a kill or a power cut.
     pub adaptive: bool,
+    /// With `adaptive`: an operator may let any view start without any one voter. Only synced ops have to survive then.
+    pub permissions: bool,
     /// Gives up after so many states.
     pub most_states: u64,
 }
@@ -77,6 +79,7 @@ impl Default for Bounds {
             checkpoint_ops: 1 << 20,
             disk: false,
             adaptive: false,
+            permissions: false,
             most_states: u64::MAX,
         }
     }

@@ -47,9 +47,9 @@ pub use random::Random;
 pub use run::{Failure, Report, Traced, caught, run, run_traced};
 #[doc(hidden)]
 pub use run::{
-    Narrow, Stepped, run_cut_off_holder, run_cut_off_pair, run_failed_holder, run_founders,
-    run_hung_disks, run_loss_window, run_narrow_links, run_old_copy, run_power_cuts,
-    run_recovery_under_load, run_slow_disks, run_slow_install, run_spoiled_copy,
+    Narrow, Stepped, run_absent_voters, run_cut_off_holder, run_cut_off_pair, run_failed_holder,
+    run_founders, run_hung_disks, run_loss_window, run_narrow_links, run_old_copy, run_power_cuts,
+    run_random_loss, run_recovery_under_load, run_slow_disks, run_slow_install, run_spoiled_copy,
     run_stalled_streams, run_stopped_primary, run_vanishing_files,
 };
 #[doc(hidden)]

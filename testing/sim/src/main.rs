@@ -62,6 +62,9 @@ struct Options {
     /// run an archiver, and check each replica's health against the truth
     #[argh(switch)]
     observe: bool,
+    /// add no feature; without this switch, --durability or one of the three above, each seed chooses its features
+    #[argh(switch)]
+    plain: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
     #[argh(option, default = "Engine::Interpreter", from_str_fn(engine))]
     engine: Engine,
@@ -110,6 +113,9 @@ struct Options {
     /// with --exhaustive: logs are on disk
     #[argh(switch)]
     disk: bool,
+    /// with --exhaustive and --durability adaptive: an operator may let a view start without a voter
+    #[argh(switch)]
+    permissions: bool,
     /// with --exhaustive: give up after so many states
     #[argh(option, default = "Bounds::default().most_states")]
     most_states: u64,
@@ -146,6 +152,11 @@ fn durability(text: &str) -> Result<Durability, String> {
 /// The plan of a seed with these options.
 fn plan_of(options: &Options, seed: u64) -> Plan {
     let plan = Plan::of(seed, options.requests, options.accelerate).on(options.engine);
+    let names_features =
+        options.plain || options.encrypt || options.read_everywhere || options.observe;
+    if !names_features && options.durability == Durability::Seeded {
+        return plan.with_seeded_features();
+    }
     let plan = if options.encrypt {
         plan.encrypted()
     } else {
@@ -261,6 +272,7 @@ fn exhaustive(options: &Options) -> Result<bool> {
         changes: options.changes.min(1),
         disk: options.disk || matches!(options.durability, Durability::Adaptive),
         adaptive: matches!(options.durability, Durability::Adaptive),
+        permissions: options.permissions,
         crashes: options.crashes,
         standing: options.standing,
         around: options.around,
@@ -320,13 +332,14 @@ fn reproduce(options: &Options, seed: u64) -> String {
         ""
     };
     let observe = if options.observe { " --observe" } else { "" };
+    let plain = if options.plain { " --plain" } else { "" };
     let engine = match options.engine {
         Engine::Interpreter => "",
         Engine::Whole => " --engine whole",
         Engine::Rbpf => " --engine rbpf",
     };
     format!(
-        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{observe}{engine} --trace",
+        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{observe}{plain}{engine} --trace",
         options.requests
     )
 }

@@ -38,6 +38,10 @@ pub(crate) struct Operator {
     backup: Backup,
     /// A machine that it removes, and then keeps out of the list for one more epoch.
     pub(crate) without: Option<usize>,
+    /// The last normal view of a majority that waits for its permission.
+    pub(crate) waiting: Option<View>,
+    /// Whether a replica has ever refused a request.
+    pub(crate) was_refused: bool,
 }
 
 impl Operator {
@@ -55,6 +59,8 @@ impl Operator {
             cookies: vec![Cookie(0); plan.replicas],
             view: View(0),
             without: None,
+            waiting: None,
+            was_refused: false,
             backup: Backup::new(
                 plan.replicas,
                 Key(plan.key),
@@ -160,8 +166,8 @@ impl Operator {
         self.datagram(question, &op)
     }
 
-    /// The request of a replica that isn't listed at its address, for the primary `to`.
-    pub(crate) fn move_member(
+    /// An admin request for replica `to`.
+    pub(crate) fn request(
         &mut self,
         to: usize,
         group: GroupId,
@@ -258,7 +264,9 @@ impl Operator {
                     (self.epoch, self.wish) = (Some(epoch), None);
                 }
             }
-            GroupReply::Refused(_) | GroupReply::NotYet(_) => self.wish = None,
+            GroupReply::Refused(_) => (self.wish, self.was_refused) = (None, true),
+            GroupReply::NotYet(_) => self.wish = None,
+            GroupReply::Waiting(view) => self.waiting = view.or(self.waiting),
             GroupReply::Checkpoint(_)
             | GroupReply::Everything(..)
             | GroupReply::Piece(_)

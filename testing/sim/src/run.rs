@@ -1,5 +1,6 @@
 //! One run: a group starts, faults happen, the faults end, and then the group has to work.
 
+mod absent_voters;
 mod bypass;
 mod coordination;
 mod disasters;
@@ -16,6 +17,7 @@ mod narrow;
 mod observed;
 mod old_copies;
 mod power_cuts;
+mod random_loss;
 mod readiness;
 mod returning;
 mod service;
@@ -40,6 +42,7 @@ use crate::plan::{MS, Plan};
 use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
+pub use absent_voters::run_absent_voters;
 pub use founders::run_founders;
 pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{
@@ -49,6 +52,7 @@ pub use loss_window::run_loss_window;
 pub use narrow::{Narrow, run_narrow_links};
 pub use old_copies::run_old_copy;
 pub use power_cuts::{run_power_cuts, run_spoiled_copy};
+pub use random_loss::run_random_loss;
 pub use readiness::run_hung_disks;
 pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;

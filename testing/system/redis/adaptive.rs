@@ -1,5 +1,7 @@
 //! `--durability adaptive` on real processes and file systems (docs/internals/adaptive.md).
 
+mod absent_voters;
+
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};

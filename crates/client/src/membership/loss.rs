@@ -1,13 +1,81 @@
-//! The operator's confirmation that a group may have lost writes (docs/internals/adaptive.md, rule 53).
+//! The operator's confirmation that a group may have lost writes, or may lose them to go on (docs/internals/adaptive.md,
+//! rules 53 and 55).
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use electrode_vr::{ClientId, GroupReply, Loss, OpNumber, RequestNumber, Wish};
+use electrode_vr::{ClientId, GroupReply, Loss, OpNumber, ReplicaId, RequestNumber, Wish};
 
 use super::{AGAIN, Answer, Membership, MembershipError, NO_PRIMARY, Question, proof};
 
+/// Why a group that answers doesn't serve, if no replica gives a reason.
+const NO_VIEW: &str = "no view has started; `electrode status` shows what each replica waits for. The new primary needs 0.6.0 or later";
+
 impl Membership {
+    /// Sends an admin request to all replicas, and returns the replies of one round.
+    fn round_of(&mut self, epoch: u32, wish: &Wish) -> Result<Vec<Answer>, MembershipError> {
+        let (request, op) = (RequestNumber(u64::from(epoch) + 1), wish.encode());
+        let question = Question {
+            client: ClientId::GROUP,
+            token: proof(&self.key, self.group, request, &op),
+            request,
+        };
+        let sent = self.ask(question, &op)?;
+        let until = Instant::now() + AGAIN;
+        let mut answers = Vec::new();
+        while answers.len() < sent
+            && let Some((answer, _)) = self.answer(question, until)?
+        {
+            answers.push(answer);
+        }
+        thread::sleep(until.saturating_duration_since(Instant::now()));
+        Ok(answers)
+    }
+
+    /// Lets a majority that waits for these voters go on without them. Returns when the group serves, with its
+    /// unconfirmed loss. A group that needs no permission loses nothing.
+    ///
+    /// # Errors
+    /// The majority can't go on safely, it doesn't serve in this time, or the key is wrong.
+    pub fn start_without(
+        &mut self,
+        absent: &[ReplicaId],
+        timeout: Duration,
+    ) -> Result<Option<Loss>, MembershipError> {
+        let until = Instant::now() + timeout;
+        let mut epoch = self.members(timeout)?.number;
+        let (mut last_normal, mut reason) = (None, None);
+        while Instant::now() < until {
+            let absent = absent.to_vec();
+            let permission = Wish::StartWithout {
+                absent,
+                last_normal,
+            };
+            // Confirming op 0 only reports the loss.
+            let mut answers = self.round_of(epoch, &Wish::ConfirmLoss(OpNumber(0)))?;
+            let is_loss = |answer: &Answer| matches!(answer, Answer::Group(GroupReply::Loss(_)));
+            if !answers.iter().any(is_loss) {
+                answers.extend(self.round_of(epoch, &permission)?);
+            }
+            for answer in answers {
+                reason.get_or_insert_with(|| NO_VIEW.to_owned());
+                match answer {
+                    Answer::Group(GroupReply::Loss(loss)) => return Ok(loss),
+                    // The operator has accepted this loss, and not that of a later power cut.
+                    Answer::Group(GroupReply::Waiting(view)) => last_normal = last_normal.or(view),
+                    Answer::Group(GroupReply::Members(now)) => epoch = now.number,
+                    Answer::Group(GroupReply::NotYet(why)) => reason = Some(why),
+                    Answer::Group(GroupReply::Refused(why)) => {
+                        return Err(MembershipError::Refused(why));
+                    }
+                    Answer::Old => return Err(MembershipError::TooOld),
+                    Answer::Group(_) | Answer::Elsewhere => {}
+                }
+            }
+        }
+        Err(reason.map_or(MembershipError::NoKey, MembershipError::NotYet))
+    }
+
     /// Confirms the group's loss, and returns it; `None` if there is none. A loss that happens meanwhile stays.
     ///
     /// # Errors
@@ -17,17 +85,8 @@ impl Membership {
         let mut epoch = self.members(timeout)?.number;
         let (mut loss, mut reason): (Option<Loss>, _) = (None, None);
         while Instant::now() < until {
-            let request = RequestNumber(u64::from(epoch) + 1);
-            let op = Wish::ConfirmLoss(loss.map_or(OpNumber(0), |loss| loss.op)).encode();
-            let token = proof(&self.key, self.group, request, &op);
-            let question = Question {
-                client: ClientId::GROUP,
-                token,
-                request,
-            };
-            self.ask(question, &op)?;
-            let round = Instant::now() + AGAIN;
-            while let Some((answer, _)) = self.answer(question, round)? {
+            let wish = Wish::ConfirmLoss(loss.map_or(OpNumber(0), |loss| loss.op));
+            for answer in self.round_of(epoch, &wish)? {
                 reason.get_or_insert_with(|| NO_PRIMARY.to_owned());
                 match answer {
                     Answer::Group(GroupReply::Loss(Some(open)))
@@ -45,7 +104,6 @@ impl Membership {
                     Answer::Group(_) | Answer::Elsewhere => {}
                 }
             }
-            thread::sleep(round.saturating_duration_since(Instant::now()));
         }
         Err(reason.map_or(MembershipError::NoKey, MembershipError::NotYet))
     }

@@ -47,7 +47,7 @@ impl Driver<'_> {
             Effect::SaveOutvoted(checkpoint, tail) => {
                 self.saves_outvoted = true;
                 let tail = *tail;
-                if self.core.has_lost_ops() {
+                if self.core.has_unrecorded_loss() {
                     system.record_loss();
                 }
                 system.save_outvoted(self.door.group(), SavedState { checkpoint, tail });

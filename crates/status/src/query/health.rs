@@ -30,6 +30,8 @@ pub struct Health {
     possible_loss: Option<u64>,
     /// A replica that has found a loss of acknowledged writes, and the file that records it.
     loss: Option<(u8, String)>,
+    /// The absent voters that a majority waits for after a power cut.
+    awaited: Vec<u8>,
 }
 
 impl Health {
@@ -76,6 +78,10 @@ impl Health {
                 let report = answer.report.as_ref().ok()?;
                 Some((report.index, report.lost_writes.clone()?))
             }),
+            awaited: (reports.iter().map(|report| &report.awaited_voters))
+                .find(|awaited| !awaited.is_empty())
+                .cloned()
+                .unwrap_or_default(),
             commit: reports
                 .iter()
                 .map(|report| report.commit)
@@ -182,6 +188,16 @@ impl fmt::Display for Health {
                     epoch => format!(" of epoch {epoch}"),
                 },
                 self.primaries[0]
+            );
+        }
+        if !self.awaited.is_empty() {
+            let names: Vec<String> = self.awaited.iter().map(u8::to_string).collect();
+            return write!(
+                f,
+                "the group can't serve: too many machines failed at once, so it waits for replica {}, which may have the last \
+                 writes. `electrode confirm-loss --without {}` gives those up, and the group goes on",
+                names.join(" and "),
+                names.join(",")
             );
         }
         let quorum = replicas / 2 + 1;

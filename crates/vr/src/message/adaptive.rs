@@ -31,3 +31,19 @@ pub struct SyncPolicy {
     /// The last op for which the voter's receipt has arrived.
     pub received: OpNumber,
 }
+
+/// Backup to primary: a reader of this backup's log or state needs to know which ops a quorum has synced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct GetSynced {
+    /// The backup's view.
+    pub view: View,
+}
+
+/// The reply to [`GetSynced`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Synced {
+    /// The primary's view.
+    pub view: View,
+    /// The last committed op that a quorum has on disk.
+    pub op: OpNumber,
+}

@@ -1,10 +1,12 @@
 //! Adaptive durability (docs/internals/adaptive.md): replicas sync behind the reply while a spare copy exists, and before
 //! it otherwise. This file connects the dirty flag and the primary's policy to the log.
 
+mod absent;
 mod exposure;
 mod flag;
 mod loss;
 mod policy;
+mod stable;
 mod sync_request;
 mod votes;
 
@@ -13,7 +15,6 @@ use super::fast_path::AfterFence;
 use super::normal::log_clock::needs_disk;
 use super::scripts::resolving::is_request;
 use crate::effect::{TailWrite, Write};
-use crate::epoch::GroupReply;
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};
 use crate::message::{PrepareHeld, PrepareOk, Reply, SyncPolicy, Syncing};
 use crate::replica::peer::Feature;
@@ -23,6 +24,7 @@ use crate::status::Status;
 pub use exposure::LOSS_WINDOW_NS;
 pub(super) use flag::DirtyFlag;
 pub use loss::Loss;
+pub(super) use loss::Witnesses;
 pub(super) use policy::Policy;
 pub use sync_request::{SyncReply, SyncRequest};
 pub use votes::Verdict;
@@ -38,6 +40,9 @@ const DEFERRED_BYTES: usize = 1 << 20;
 
 /// No receipts are asked for during so many nanoseconds after the primary's disk has hung, or its copy has failed.
 const PAUSE_NS: u64 = 5_000_000_000;
+
+/// The bound of the shipped limits on the ops that only receipts have committed. A replica in disk mode has other limits.
+const MOST_UNSYNCED_OPS: u64 = 16_384;
 
 /// One replica's part, in its last normal view.
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -86,28 +91,6 @@ impl Replica<'_> {
         self.declines_receipts = true;
     }
 
-    /// The last committed op that no power cut can take back, as far as this replica knows. After a loss a view starts with
-    /// the best log of all voters, so one voter's disk is enough.
-    pub(super) fn stable_commit(&self) -> OpNumber {
-        match self.config.is_adaptive() || self.adaptive.has_adaptive_primary {
-            false => self.commit,
-            true => (self.disk.durable.max(self.primary.policy.synced))
-                .clamp(self.log.base(), self.commit),
-        }
-    }
-
-    /// Why no archive or backup file may have the state at this op yet. A disk that hangs must not prevent a backup.
-    pub(super) fn instability_of(&self, op: OpNumber) -> Option<GroupReply> {
-        let why = if self.config.is_adaptive() && !self.members.votes() {
-            "a learner doesn't know which writes are synced"
-        } else if op > self.stable_commit() && !self.disk.hangs {
-            "this replica is syncing its last writes"
-        } else {
-            return None;
-        };
-        Some(GroupReply::NotYet(why.into()))
-    }
-
     /// The last committed op that a quorum has on disk, at the primary.
     pub(super) fn synced_commit(&self) -> OpNumber {
         match self.config.is_adaptive() {
@@ -123,8 +106,18 @@ impl Replica<'_> {
             && self.adaptive.flag.is_durable(self.disk.durable)
     }
 
+    /// How many ops receipts commit beyond a quorum's disks.
+    fn most_unsynced_ops(&self) -> u64 {
+        if self.config.is_adaptive() {
+            self.config.limits.undurable_ops / 2
+        } else {
+            MOST_UNSYNCED_OPS
+        }
+    }
+
     /// The last committed op, given the last one that a quorum has on disk (rule 49).
     pub(super) fn decide_with_receipts(&mut self, synced: OpNumber) -> OpNumber {
+        self.disk.quorum_synced = self.disk.quorum_synced.max(synced);
         let mut held = [OpNumber(0); MAX_REPLICAS];
         // Inherited ops may need the disks.
         if self.counts_receipts() && synced >= self.primary.inherited {
@@ -135,7 +128,7 @@ impl Replica<'_> {
         }
         let others = self.support() + usize::from(kept(Rule::ReceiptsNeedSpare));
         // Beyond this backlog the disks set the pace, before any replica has to refuse ops.
-        let most = OpNumber(synced.0 + self.config.limits.undurable_ops / 2);
+        let most = OpNumber(synced.0 + self.most_unsynced_ops());
         self.primary
             .policy
             .decide(synced, held[others.saturating_sub(1)].min(most), self.now)

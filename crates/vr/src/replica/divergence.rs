@@ -34,14 +34,14 @@ impl Integrity {
         self.repairs.count
     }
 
-    /// A committed op that the group lacks.
-    pub(super) fn lost_op(&self) -> Option<OpNumber> {
-        Some(self.file.lost?.0)
-    }
-
     /// The replica has entered a view, and so has given up the ops that the group lacks. Returns whether it had any.
     pub(super) fn enter_view(&mut self) -> bool {
         self.file.lost.take().is_some()
+    }
+
+    /// The replica has promised another view.
+    pub(super) fn leave_view(&mut self) {
+        self.file.leave_view();
     }
 
     /// The driver has written the outvoted state to its file.

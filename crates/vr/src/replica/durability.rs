@@ -34,6 +34,8 @@ pub(super) struct Disk {
     pub(super) durable: OpNumber,
     /// The log on disk is, or will be, the one in memory up to here.
     pub(super) written: OpNumber,
+    /// A quorum has the ops up to here on disk, as a primary has reported or this replica has counted (rule 56).
+    pub(super) quorum_synced: OpNumber,
     /// The last view that was entered on disk.
     pub(super) entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.

@@ -71,6 +71,13 @@ impl Replica<'_> {
                 let reply = self.read_log(reader, durable, after);
                 return self.reply_group(asker, reply);
             }
+            Some(Wish::StartWithout {
+                absent,
+                last_normal,
+            }) => {
+                let reply = self.start_without(&absent, last_normal);
+                return self.reply_group(asker, reply);
+            }
             wish => wish,
         };
         if self.status != Status::Normal {

@@ -32,8 +32,12 @@ impl Replica<'_> {
         self.now = PRESENT;
         self.op_time.forget(PRESENT);
         self.random = SplitMix64(entropy.0);
-        for peer in &mut self.peers {
-            (peer.heard, peer.unanswered) = (PRESENT, None);
+        let is_changing = self.status == Status::ViewChange;
+        for (peer, vote) in self.peers.iter_mut().zip(&self.view_change.votes) {
+            // During a view change any voter that hasn't voted may count as absent.
+            let is_absent = is_changing && (vote.is_none() || self.view_change.chosen);
+            let heard = if is_absent { Time(0) } else { PRESENT };
+            (peer.heard, peer.unanswered) = (heard, None);
             (peer.recovering, peer.joined, peer.echo) = (None, true, LifeSign(0));
             // This decides only how much state is sent at once, and for how long it is kept.
             (peer.shown, peer.told) = (None, None);
@@ -46,6 +50,7 @@ impl Replica<'_> {
         self.sent_away = SentAway::default();
         self.checkpoints.forget_time();
         self.fetched_to = OpNumber(0);
+        self.disk.quorum_synced = OpNumber(0);
         self.primary.commits = Default::default();
         (self.leadership, self.primary.has_backups) = (Default::default(), true);
         self.lag = Default::default();
@@ -69,6 +74,7 @@ impl Replica<'_> {
         change.heard_primary = change.heard_primary.map(|_| PRESENT);
         (change.suspect_at, change.give_up_at, change.again_at) = (patience, patience, soon);
         (change.asked, change.failed) = (0, 0);
+        change.blocked = None;
         change.doubt = Doubt::unanswered();
         self.fetcher.forget_time(soon);
         self.startup.forget_time(PRESENT, soon);

@@ -8,7 +8,7 @@ use super::state_transfer::follower::Follower;
 use super::state_transfer::state_source::Shown;
 use crate::ids::{LifeSign, Nonce, OpNumber, Time};
 use crate::rules::{Rule, kept};
-use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past, Terms};
+use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past, SYNCED, Terms};
 
 /// A part of the protocol that earlier releases lack.
 #[derive(Clone, Copy, Debug)]
@@ -21,11 +21,13 @@ pub(super) enum Feature {
     Leases,
     /// Adaptive durability.
     Receipts,
+    /// A primary reports which ops a quorum has synced.
+    Synced,
 }
 
 /// The settings by which a release announces each [`Feature`], in that order. Receipts have no
 /// setting of their own, since one release has brought them and `FOUNDS`.
-const SETTINGS: [&str; 4] = [INCARNATIONS, DIGESTS, LEASES, FOUNDS];
+const SETTINGS: [&str; 5] = [INCARNATIONS, DIGESTS, LEASES, FOUNDS, SYNCED];
 
 /// What a replica's settings show of its process.
 #[derive(Clone, Copy, Debug, Hash)]

@@ -277,7 +277,19 @@ impl Replica<'_> {
         }
         let (view, nonce, to) = (transfer.view, transfer.nonce, transfer.from);
         let after = transfer.end;
+        let has_checkpoint = transfer.checkpoint.is_some();
         let sign = self.await_answer();
+        if self.has_executed_lost_ops() && !has_checkpoint {
+            // The group's log doesn't follow this state (rule 43).
+            let request = GetCheckpoint {
+                view,
+                nonce,
+                op: self.commit.next(),
+                offset: 0,
+                sign,
+            };
+            return self.out.send(to, request);
+        }
         self.out.send(
             to,
             GetState {
@@ -522,11 +534,8 @@ impl Replica<'_> {
         if after.digest != transfer.digest && !above {
             let (purpose, target) = (transfer.purpose, transfer.target);
             let from = if transfer.from_backup { primary } else { from };
-            self.save_lost_ops(after.op);
-            if after.op > self.commit {
-                self.begin_transfer(purpose, from, view, target);
-            }
-            return;
+            self.note_lost_op(after.op);
+            return self.begin_transfer(purpose, from, view, target);
         }
         if after.digest != transfer.digest {
             return self.restart_transfer("another log than it showed before");
@@ -795,7 +804,11 @@ impl Replica<'_> {
         };
         let op = transfer.base;
         let start = digest.map(|digest| LogEnd { op, digest });
-        if start.is_some_and(|start| !self.may_replace_log(start, &transfer.staged)) {
+        let loss = transfer
+            .checkpoint
+            .as_ref()
+            .and_then(Checkpoint::latest_loss);
+        if start.is_some_and(|start| !self.may_replace_log(start, &transfer.staged, loss)) {
             // The next request finds nothing more to fetch, and ends here again.
             self.fetcher.transfer = Some(transfer);
             return;

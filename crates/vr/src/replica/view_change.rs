@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Replica;
-use super::adaptive::Verdict;
+use super::adaptive::{Verdict, Witnesses};
 use super::fast_path::AfterFence;
 use super::leadership::doubt::Doubt;
 use super::normal::requests::Primary;
@@ -61,7 +61,9 @@ pub(super) struct ViewChange {
     /// The new primary has chosen a log.
     pub(super) chosen: bool,
     /// That log may lack acknowledged ops (rule 53).
-    has_loss: bool,
+    loss: Option<Witnesses>,
+    /// Why the votes were too few, in the last failed view that this replica would have led.
+    pub(super) blocked: Option<Verdict>,
     pub(super) again_at: Time,
     pub(super) give_up_at: Time,
 }
@@ -80,7 +82,8 @@ impl ViewChange {
             announced: false,
             votes: members.each(None),
             chosen: false,
-            has_loss: false,
+            loss: None,
+            blocked: None,
             again_at: Time(0),
             give_up_at: Time(0),
         }
@@ -213,14 +216,18 @@ impl Replica<'_> {
         self.end_reads();
         self.learned_commit = self.commit;
         self.fetcher.abandon();
+        self.integrity.leave_view();
         self.early.clear();
         let pending = core::mem::take(&mut self.primary.pending);
         self.primary = Primary::default();
         if !kept(Rule::PendingEndsWithView) {
             self.primary.pending = pending;
         }
-        let failed = self.view_change.failed;
+        let ViewChange {
+            failed, blocked, ..
+        } = self.view_change;
         self.view_change = ViewChange::new(self.members);
+        self.view_change.blocked = blocked;
         self.view_change.failed = failed.saturating_add(1);
         // The last voter may take hours to return, and then has to catch up with the views (rule 19).
         let doublings = MAX_DOUBLINGS
@@ -236,7 +243,7 @@ impl Replica<'_> {
     }
 
     /// Whether this replica votes for the view that it promised, rather than fetching its state.
-    fn votes(&self) -> bool {
+    pub(super) fn votes(&self) -> bool {
         self.status == Status::ViewChange && self.view == self.promised
     }
 
@@ -305,11 +312,13 @@ impl Replica<'_> {
 
     fn send_do_view_change(&mut self) {
         let to = self.members.primary(self.view);
-        // Its commit number would keep a group that has lost ops from starting any view.
-        let lost = self.integrity.lost_op();
-        let abstains = lost.is_some_and(|op| op <= self.commit);
-        if self.view_change.announced && to != self.members.own() && !abstains {
-            self.out.send(to, self.own_vote());
+        let mut vote = self.own_vote();
+        if self.has_executed_lost_ops() {
+            // Its commit number would keep a group that has lost ops from starting any view.
+            vote.commit = OpNumber(0);
+        }
+        if self.view_change.announced && to != self.members.own() {
+            self.out.send(to, vote);
         }
     }
 
@@ -350,50 +359,60 @@ impl Replica<'_> {
         self.choose_log();
     }
 
+    /// The votes for this view at its primary, which has the first one.
+    pub(super) fn all_votes(&self) -> impl Iterator<Item = (ReplicaId, DoViewChange)> + Clone {
+        let votes = (0..).map(ReplicaId).zip(&self.view_change.votes);
+        let others = votes.filter_map(|(from, vote)| Some((from, (*vote)?)));
+        [(self.members.own(), self.own_vote())]
+            .into_iter()
+            .chain(others)
+    }
+
+    fn choose_log(&mut self) {
+        let is_quorum = self.all_votes().count() > self.support() || !kept(Rule::ViewChangeQuorum);
+        if self.view_change.chosen || !is_quorum {
+            return;
+        }
+        match Verdict::of(self.members, self.all_votes()) {
+            Verdict::Start => self.take_best_log(false),
+            Verdict::StartWithLoss => self.take_best_log(true),
+            blocked => self.view_change.blocked = Some(blocked),
+        }
+    }
+
     /// Section 4.2, step 3: the log of the highest (last normal view, op) of f + 1 is the new
     /// view's (rule 1).
-    fn choose_log(&mut self) {
-        let votes = (0..).map(ReplicaId).zip(&self.view_change.votes);
-        let votes = votes.filter_map(|(from, vote)| Some((from, (*vote)?)));
-        let wanted = if kept(Rule::ViewChangeQuorum) {
-            self.support()
-        } else {
-            0
-        };
-        if self.view_change.chosen || votes.clone().count() < wanted {
-            return;
-        }
-        let own = (self.members.own(), self.own_vote());
-        let all = votes.clone().chain([own]);
-        let verdict = Verdict::of(self.members, all.clone());
-        if verdict == Verdict::Wait {
-            return;
-        }
-        self.view_change.has_loss = verdict == Verdict::StartWithLoss;
+    pub(super) fn take_best_log(&mut self, has_loss: bool) {
+        let votes: Vec<_> = self.all_votes().collect();
         let rank = |(_, vote): &(ReplicaId, DoViewChange)| {
             if !kept(Rule::LastNormalViewDecides) {
                 return (View(0), vote.log.op);
             }
             (vote.last_normal, vote.log.op)
         };
-        let best = votes.clone().fold(own, |best, vote| {
-            if rank(&vote) > rank(&best) {
-                vote
-            } else {
-                best
-            }
-        });
-        let commits = votes.map(|(_, vote)| vote.commit);
-        let commit = commits.fold(self.commit, OpNumber::max);
+        // Of equal logs the first one wins, so the primary's own needs no transfer.
+        let best = votes.iter().rev().copied().max_by_key(rank);
+        let best = best.expect("a primary has its own vote");
         // A replica that was joining the last view may have the only durable checkpoint of ops that receipts committed.
-        let ahead =
-            all.filter(|(_, vote)| self.view_change.has_loss && vote.commit > best.1.log.op);
-        let (from, DoViewChange { log, .. }) =
-            ahead.max_by_key(|(_, vote)| vote.commit).unwrap_or(best);
-        if commit > log.op {
+        let ahead = votes.iter().copied();
+        let ahead = ahead.filter(|(_, vote)| has_loss && vote.commit > best.1.log.op);
+        let (from, chosen) = ahead.max_by_key(|(_, vote)| vote.commit).unwrap_or(best);
+        let log = chosen.log;
+        if votes.iter().any(|(_, vote)| vote.commit > log.op) {
             let text = "a committed op is in no log of the quorum: this view can't start";
             return self.out.warn(text);
         }
+        // The commit number of an earlier view may count ops that the chosen log's view has given up (rule 55).
+        let recent = votes
+            .iter()
+            .filter(|(_, vote)| vote.last_normal >= chosen.last_normal);
+        let commit = recent.fold(self.commit, |commit, (_, vote)| commit.max(vote.commit));
+        let witnesses = if votes.len() > self.others().count() {
+            Witnesses::AllMembers
+        } else {
+            Witnesses::SomeMembers
+        };
+        self.view_change.loss = has_loss.then_some(witnesses);
         self.view_change.chosen = true;
         if from == self.members.own() {
             self.lead(commit);
@@ -405,8 +424,8 @@ impl Replica<'_> {
     /// The new view's log is here: its primary begins.
     pub(super) fn lead(&mut self, commit: OpNumber) {
         self.learned_commit = self.learned_commit.max(commit);
-        if self.view_change.has_loss {
-            self.record_loss();
+        if let Some(witnesses) = self.view_change.loss {
+            self.record_loss(witnesses);
         }
         self.enter_normal(self.promised);
         self.begin_primary();
@@ -451,7 +470,9 @@ impl Replica<'_> {
         if log.op < self.commit {
             // A checkpoint that was fetched in this view may be ahead of a late StartView.
             if !self.on_disk() || self.disk.entered.is_some() {
-                return self.save_lost_ops(self.commit);
+                self.note_lost_op(self.commit);
+                self.save_lost_ops();
+                return;
             }
             let text = "a view was started without ops that are committed here: not joined";
             return self.out.warn(text);
@@ -507,19 +528,14 @@ impl Replica<'_> {
         }
         let starters = self.view_change.starters.len();
         let quorum = self.members.quorum();
-        let unverified = match self.disk.is_unverified {
-            true => {
-                "; its log is a copy or has no marker, and may lack acknowledged ops, so the view needs a quorum of others, or all voters"
-            }
-            false if self.is_incomplete() => {
-                "; it crashed with unsynced writes, so the view needs replicas that didn't, or all voters. If one has lost \
-                 its disk, see \"A lost majority\" in docs/operating/recovery.md"
-            }
-            false => "",
-        };
-        alloc::format!(
-            "changing to view {view} (primary: replica {primary}), {starters} of {quorum} votes{unverified}"
-        )
+        let mut reason = alloc::format!(
+            "changing to view {view} (primary: replica {primary}), {starters} of {quorum} votes"
+        );
+        if self.disk.is_unverified {
+            reason += "; its log is a copy or has no marker, and may lack acknowledged ops, so the view needs a quorum of \
+                       others, or all voters";
+        }
+        reason + &self.absence_reason().unwrap_or_default()
     }
 
     /// Of an older view, or no vote.

@@ -4,9 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
-    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
-    StartViewChange, StateDigests, SyncPolicy, Syncing,
+    GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
+    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
+    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Effect, Epoch, FastPathCommand, FastPathEvent, GroupId, Input, LifeSign,
@@ -92,7 +92,7 @@ impl Random<'_> {
                 )
             })
             .collect();
-        match self.next() % 31 {
+        match self.next() % 33 {
             0 | 1 => Message::Prepare(electrode_vr::Prepare {
                 sign: LifeSign(0),
                 view,
@@ -230,6 +230,8 @@ impl Random<'_> {
                     [(self.next() % 3) as usize],
                 received: op,
             }),
+            30 => Message::GetSynced(GetSynced { view }),
+            31 => Message::Synced(Synced { view, op }),
             _ => Message::Bootstrap(Bootstrap {
                 nonce,
                 group: GroupId(self.number()),

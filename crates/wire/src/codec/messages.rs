@@ -5,9 +5,9 @@
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
-    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
-    StartViewChange, StateDigests, SyncPolicy,
+    GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
+    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
+    StartView, StartViewChange, StateDigests, SyncPolicy, Synced,
 };
 use electrode_vr::{
     Digest, Epoch, LifeSign, Message, Nonce, OpNumber, Past, Prepare, UnixTime, View, each_message,
@@ -557,6 +557,31 @@ impl Form for SyncPolicy {
             view: fields.view,
             syncing: whole(body)?,
             received: fields.op,
+        })
+    }
+}
+
+impl Form for GetSynced {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        writer.view(self.view)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<GetSynced, DecodeError> {
+        let () = whole(body)?;
+        Ok(GetSynced { view: fields.view })
+    }
+}
+
+impl Form for Synced {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        writer.view(self.view).op(self.op)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<Synced, DecodeError> {
+        let () = whole(body)?;
+        Ok(Synced {
+            view: fields.view,
+            op: fields.op,
         })
     }
 }

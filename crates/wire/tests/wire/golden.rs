@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
-    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
-    StartViewChange, StateDigests, SyncPolicy, Syncing,
+    GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
+    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
+    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
@@ -505,6 +505,17 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
                     view,
                     syncing: Syncing::Deferred,
                     received: OpNumber(9),
+                }
+                .into(),
+            ),
+        ),
+        ("get-synced", message(GetSynced { view }.into())),
+        (
+            "synced",
+            message(
+                Synced {
+                    view,
+                    op: OpNumber(9),
                 }
                 .into(),
             ),

@@ -5,9 +5,9 @@ mod body;
 
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
-    GetState, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk, PrepareHeld,
-    PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign, StartView,
-    StartViewChange, StateDigests, SyncPolicy, Syncing,
+    GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
+    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
+    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Message, Nonce, OpNumber, Past, Prepare,
@@ -154,6 +154,8 @@ fn message() -> impl Strategy<Value = Message> {
             |(version, samples)| Message::StateDigests(StateDigests { version, samples })),
         1 => (view(), sign()).prop_map(|(view, sign)| Renew { view, sign }.into()),
         1 => (view(), sign()).prop_map(|(view, sign)| RenewOk { view, sign }.into()),
+        1 => view().prop_map(|view| GetSynced { view }.into()),
+        1 => (view(), 0..1_u64 << 40).prop_map(|(view, op)| Synced { view, op: OpNumber(op) }.into()),
         1 => (view(), sign(), 0..1_u64 << 40).prop_map(|(view, sign, op)| PrepareHeld(PrepareOk { view, op: OpNumber(op / 2), last_op: OpNumber(op), sign }).into()),
         1 => (view(), 0..3_usize, 0..1_u64 << 40).prop_map(|(view, at, op)| SyncPolicy { view, syncing: [Syncing::BeforeReply, Syncing::Eager, Syncing::Deferred][at], received: OpNumber(op) }.into()),
         1 => (view(), nonce(), time(), any::<bool>()).prop_map(

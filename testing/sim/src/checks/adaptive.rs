@@ -52,6 +52,8 @@ pub(crate) struct Adaptive {
     pub(crate) may_report: bool,
     /// The op that records a loss.
     pub(crate) cut: Option<OpNumber>,
+    /// Whether entries without effect follow it (rule 55).
+    is_padded: bool,
 }
 
 impl Adaptive {
@@ -138,15 +140,15 @@ impl Adaptive {
         }
     }
 
-    /// A replica has executed the record of the loss, and nothing more.
-    fn reported(&self, replica: &Replica<'_>, now: &Snapshot) -> Verdict {
+    /// A replica has executed the record of the loss at `cut`, and no later request.
+    fn reported(&self, replica: &Replica<'_>, now: &Snapshot, cut: OpNumber) -> Verdict {
         let after = replica.loss().ok_or("the loss isn't reported")?.after;
         let kept = self
             .commits
-            .range(..now.commit)
+            .range(..cut)
             .next_back()
             .map(|(_, kept)| kept.1);
-        let mut lost = self.commits.range(now.commit..).map(|(_, lost)| lost);
+        let mut lost = self.commits.range(cut..).map(|(_, lost)| lost);
         let version = replica.ledger().time_and_version().1;
         if now.sessions > 0 || kept > Some(after) {
             return Err(format!(
@@ -174,9 +176,11 @@ impl Checks {
         node: usize,
     ) {
         if let Some(cut) = self.adaptive.cut {
-            if now.commit == cut
-                && replica.loss().is_some()
-                && let Err(text) = self.adaptive.reported(replica, now)
+            let padded = OpNumber(cut.0 + replica.config().limits.undurable_ops / 2);
+            let is_new = self.lives[node].commit < cut;
+            if (now.commit == cut || now.commit == padded && is_new && self.adaptive.is_padded)
+                && replica.latest_loss() == cut
+                && let Err(text) = self.adaptive.reported(replica, now, cut)
             {
                 self.violation = Some(Violation {
                     rule: REPORTED,
@@ -203,6 +207,7 @@ impl Checks {
                 Err(format!("replica {node} records a loss at op {cut}")),
             );
             self.adaptive.cut = Some(cut);
+            self.adaptive.is_padded = now.op.0 > cut.0 + 1;
         }
     }
 

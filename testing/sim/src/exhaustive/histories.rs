@@ -34,7 +34,7 @@ pub(super) struct Histories {
 }
 
 impl Histories {
-    pub(super) fn new(replicas: u8) -> Histories {
+    pub(super) fn new(replicas: u8, first: History) -> Histories {
         let nothing = Shown {
             who: ReplicaId(0),
             life: 0,
@@ -42,7 +42,7 @@ impl Histories {
         };
         Histories {
             replicas,
-            histories: Numbered::beginning_with(Rc::default()),
+            histories: Numbered::beginning_with(Rc::new(first)),
             shown: Numbered::beginning_with(Rc::new(nothing)),
             judged: HashMap::default(),
             settled: HashMap::default(),

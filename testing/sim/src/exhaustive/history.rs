@@ -49,6 +49,8 @@ pub(super) struct History {
     /// How many ops were committed by a quorum's acknowledgements.
     synced: usize,
     is_tail_lost: bool,
+    /// Whether an operator may give up the ops that only receipts have committed. Those aren't recorded then.
+    only_synced: bool,
     /// The replies to clients: client, number, place.
     replies: Vec<(u8, u8, u8)>,
     /// A request was taken. Until then all clients are alike, so the first request is the first
@@ -57,6 +59,13 @@ pub(super) struct History {
 }
 
 impl History {
+    pub(super) fn new(only_synced: bool) -> History {
+        History {
+            only_synced,
+            ..History::default()
+        }
+    }
+
     /// How many of a client's requests were answered.
     pub(super) fn answered(&self, client: u8) -> u8 {
         let own = self.replies.iter().filter(|reply| reply.0 == client);
@@ -152,6 +161,7 @@ impl History {
                 }
             }
             ack @ (Seen::Acknowledged { .. } | Seen::Held { .. }) => self.note_ack(node, ack),
+            Seen::TailLost | Seen::Lost { .. } | Seen::Replied { .. } if self.only_synced => {}
             Seen::TailLost => self.is_tail_lost = true,
             Seen::Lost { after } => {
                 let left = after.0 as usize;
@@ -185,14 +195,19 @@ impl History {
     ) -> Result<(), Violation> {
         let (view, primary, own) = office;
         for (at, digest) in digests.iter().enumerate() {
-            if let Some((known, _)) = self.committed.get(at) {
-                if *digest != 0 && known != digest {
+            if let Some((known, by)) = self.committed.get(at) {
+                // A voter that is cut off may still execute ops that a later view has given up.
+                let is_given_up = self.only_synced && view < *by;
+                if *digest != 0 && known != digest && !is_given_up {
                     let text = format!("op {} of replica {node} is another one", at + 1);
                     return broken(COMMITTED, text);
                 }
                 continue;
             }
             let op = OpNumber(at as u64 + 1);
+            if !primary && self.only_synced {
+                break;
+            }
             if !primary {
                 let text = format!("replica {node}, no primary, commits op {op} first");
                 return broken(QUORUM, text);
@@ -209,6 +224,8 @@ impl History {
             let (acked, has) = (acked.count(), own >= op);
             if acked + usize::from(has) > voters / 2 {
                 self.synced = at + 1;
+            } else if self.only_synced {
+                break;
             } else if holders <= voters / 2 {
                 let text = format!(
                     "replica {node} commits op {op} in view {view}, which {acked} backups acknowledged; it has it itself: {has}"

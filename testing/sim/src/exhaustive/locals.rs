@@ -88,6 +88,7 @@ impl Locals {
             window: self.bounds.window,
             on_disk: self.bounds.disk,
             is_adaptive: self.bounds.adaptive,
+            has_permissions: self.bounds.permissions,
         };
         let outcome = Node::bootstrapped(index, shape, &self.choices);
         let who = usize::from(index);

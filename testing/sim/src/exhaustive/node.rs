@@ -57,6 +57,8 @@ pub(super) enum Event {
     Request(u8, u8),
     /// An operator takes the last replica's vote.
     Change,
+    /// An operator lets the view after this one start without this voter.
+    Permit(View, ReplicaId),
     /// User space looks at ring and slots.
     Look,
     /// Retries, resends and heartbeats are due.
@@ -125,6 +127,7 @@ pub(super) struct Shape {
     /// Whether logs are on disk.
     pub(super) on_disk: bool,
     pub(super) is_adaptive: bool,
+    pub(super) has_permissions: bool,
 }
 
 /// The data that outlives a process.
@@ -167,6 +170,15 @@ fn changed(shape: Shape) -> Vec<Member> {
     members
 }
 
+fn admin_request(wish: &Wish) -> Received {
+    Received::Request {
+        client: ClientId::GROUP,
+        token: Token(1),
+        request: RequestNumber(1),
+        op: wish.encode().into(),
+    }
+}
+
 fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
     Config {
         epoch,
@@ -191,6 +203,12 @@ fn config(index: ReplicaId, shape: Shape, epoch: Arc<Epoch>) -> Config {
             sessions: 8,
             session_requests: 2,
             chunk_bytes: 1000,
+            // A view without a voter pads its log with half as many entries.
+            undurable_ops: if shape.has_permissions {
+                4
+            } else {
+                Limits::default().undurable_ops
+            },
             ..Limits::default()
         },
         fast_path: !shape.is_adaptive,
@@ -327,13 +345,14 @@ impl Node {
                 self.turn(&mut making, now, Some(received), choices)
             }
             Event::Change => {
-                let members = changed(self.shape);
-                let received = Received::Request {
-                    client: ClientId::GROUP,
-                    token: Token(1),
-                    request: RequestNumber(1),
-                    op: Wish::Members(members).encode().into(),
-                };
+                let received = admin_request(&Wish::Members(changed(self.shape)));
+                self.turn(&mut making, now, Some(received), choices)
+            }
+            Event::Permit(view, voter) => {
+                let received = admin_request(&Wish::StartWithout {
+                    absent: vec![*voter],
+                    last_normal: Some(*view),
+                });
                 self.turn(&mut making, now, Some(received), choices)
             }
             Event::Look => self.turn(&mut making, now, None, choices),

@@ -16,6 +16,7 @@
 mod tests;
 
 use super::histories::{Histories, NOTHING};
+use super::history::History;
 use super::letters::{Letters, NONE, of_the_fast_path};
 use super::locals::{Locals, Step};
 use super::node::Event;
@@ -98,7 +99,7 @@ impl<const N: usize> Search<N> {
             bounds,
             letters: Letters::new(),
             locals: Locals::new(bounds),
-            histories: Histories::new(bounds.replicas),
+            histories: Histories::new(bounds.replicas, History::new(bounds.permissions)),
             states: States::new(),
             explored: Explored::default(),
             quiet: true,

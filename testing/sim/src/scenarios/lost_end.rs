@@ -85,9 +85,12 @@ fn a_replica_that_returns_to_a_group_without_its_committed_ops_saves_them() {
             world.checks.saved,
             world.describe()
         );
-        // It rejoins unless it has executed them.
+        // If it has executed them, it rejoins when the group has passed them.
         let state = world.describe();
-        assert!(world.works() || state.contains("doesn't rejoin"), "{state}");
+        assert!(
+            world.works() || state.contains("when the group has passed"),
+            "{state}"
+        );
         assert!(world.is_normal(1) && world.is_normal(2), "{state}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use electrode_vr::{Epoch, Standing, Status};
+use electrode_vr::{Epoch, Standing, Status, Wish};
 
 use super::{Happening, OPERATOR, World};
 use crate::disk::Disk;
@@ -28,6 +28,19 @@ impl World {
         }
         let pause = self.operator.pause();
         self.put(self.now + pause, Happening::Operator);
+    }
+
+    /// The operator sends an admin request to each replica that runs.
+    pub(crate) fn send_to_all(&mut self, wish: &Wish) {
+        for node in 0..self.plan.replicas {
+            let Some(core) = self.process(node).map(Process::core) else {
+                continue;
+            };
+            let (group, epoch) = (core.snapshot().group, core.epoch().number);
+            let request = self.operator.request(node, group, epoch, wish);
+            let to = self.plan.layout.address(Host::Replica(node));
+            self.client_sends(self.clients.len() + OPERATOR, vec![(to, request)]);
+        }
     }
 
     /// Whether a machine's replica has its group's state, as far as it was decided when it got it.

@@ -161,9 +161,7 @@ impl World {
             let address = layout.address(Host::Replica(replica.index())).to_string();
             if address != member.address {
                 let wish = Wish::Move { replica, address };
-                let request = self
-                    .operator
-                    .move_member(leader, group, epoch.number, &wish);
+                let request = self.operator.request(leader, group, epoch.number, &wish);
                 let to = layout.address(Host::Replica(leader));
                 self.client_sends(self.clients.len() + OPERATOR, vec![(to, request)]);
             }

@@ -167,9 +167,14 @@ fn holds(nodes: &[Node], members: Members, without: Without) -> bool {
     match Verdict::of(members, votes) {
         Verdict::Start => best >= synced.max(held),
         Verdict::StartWithLoss => best >= synced && nodes[0].is_incomplete,
-        Verdict::Wait => {
-            voters.clone().count() < nodes.len() && voters.clone().any(|(_, it)| it.is_incomplete)
+        // An operator may start the view, whatever the absent voters have.
+        Verdict::NeedsPermission => {
+            best >= synced
+                && voters.clone().count() < nodes.len()
+                && voters.clone().any(|(_, node)| node.is_incomplete)
         }
+        // All logs are verified, so a majority can always be made to serve.
+        Verdict::Wait => false,
     }
 }
 

@@ -18,6 +18,7 @@ const QUIET: Bounds = Bounds {
     checkpoint_ops: 1 << 20,
     disk: false,
     adaptive: false,
+    permissions: false,
     most_states: u64::MAX,
 };
 
@@ -126,4 +127,22 @@ fn a_change_of_the_members_and_a_view_change_at_any_moment() {
     });
     assert_eq!(explored.highest.0, 2, "the request and the change");
     assert!(explored.states > 10_000, "{explored:?}");
+}
+
+/// Two replicas may lose power with their dirty flags, and then go on without the third, in any state.
+#[test]
+fn a_permission_at_any_moment_keeps_every_synced_op() {
+    let explored = all_hold(Bounds {
+        view_changes: 1,
+        crashes: 2,
+        disk: true,
+        adaptive: true,
+        permissions: true,
+        ..QUIET
+    });
+    assert_eq!(
+        explored.highest,
+        (4, 1),
+        "the request, the loss and its padding"
+    );
 }

@@ -21,6 +21,7 @@ const SMALL: Bounds = Bounds {
     checkpoint_ops: 1 << 20,
     disk: false,
     adaptive: false,
+    permissions: false,
     most_states: 400_000,
 };
 

@@ -168,6 +168,15 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
         Some(Rule::OutdatedCopyRefused | Rule::DamagedCopyRefused) => {
             electrode_sim::run_spoiled_copy(seed, programs).err()
         }
+        Some(
+            Rule::PermissionNeedsVerifiedLogs
+            | Rule::PermissionNamesView
+            | Rule::PermissionAwaitsReturned
+            | Rule::LostNumbersUsedUp
+            | Rule::GivenUpOpsSaved
+            | Rule::ArchivedWhenSynced,
+        ) => electrode_sim::run_absent_voters(seed, programs).err(),
+        Some(Rule::RandomLossIsNoBadPath) => electrode_sim::run_random_loss(seed, programs).err(),
         Some(Rule::LossWindowIsATime) => electrode_sim::run_loss_window(seed, programs).err(),
         Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
         Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),

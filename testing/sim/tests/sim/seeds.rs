@@ -147,6 +147,22 @@ fn groups_that_encrypt_use_no_nonce_twice_and_open_what_their_kernels_stored() {
 }
 
 #[test]
+fn groups_with_the_features_that_their_seeds_choose_survive_their_faults() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).with_seeded_features();
+    let reports = all_hold(plan, "", cases(100));
+    assert!(
+        reports
+            .iter()
+            .all(|report| report.has_loss || all_ended(report, 500))
+    );
+    assert!(
+        reports
+            .iter()
+            .any(|report| report.by_receipts > 0 && report.encrypted > 0)
+    );
+}
+
+#[test]
 fn a_thousand_groups_survive_their_faults_and_work_again() {
     survive_all_kinds_of_faults(seeds());
 }
@@ -158,7 +174,7 @@ fn a_hundred_groups_survive_their_faults_and_work_again() {
 
 fn survive_all_kinds_of_faults(seeds: u64) {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded);
-    let reports = all_hold(plan, "", seeds);
+    let reports = all_hold(plan, "--plain ", seeds);
     assert!(reports.iter().all(|report| all_ended(report, 500)));
     // Kernels really store ops, disks are really used, and each of these faults happens.
     let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum::<u64>();
@@ -467,4 +483,22 @@ fn groups_with_adaptive_durability_keep_the_window_of_loss_on_disks_of_every_spe
     for seed in 0..seeds() * 8 / 100 {
         electrode_sim::run_loss_window(seed, &programs).unwrap();
     }
+}
+
+#[test]
+fn groups_with_adaptive_durability_go_on_without_absent_voters_when_permitted() {
+    let programs = programs();
+    let run = |seed| electrode_sim::run_absent_voters(seed, &programs);
+    let (held, failed): (Vec<_>, Vec<_>) = (0..seeds() * 7 / 100).map(run).partition(Result::is_ok);
+    let failed: Vec<_> = failed
+        .into_iter()
+        .filter_map(|outcome| Some(outcome.err()?.to_string()))
+        .collect();
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+    assert!(held.into_iter().flatten().any(|report| report.has_loss));
+}
+
+#[test]
+fn groups_with_random_loss_send_hardly_any_prepare_twice() {
+    scenario_holds(electrode_sim::run_random_loss);
 }

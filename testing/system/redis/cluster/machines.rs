@@ -224,14 +224,19 @@ fn a_shard_is_restarted_and_a_machine_is_replaced() {
     machines.count(3, 2);
 }
 
-#[test]
-fn all_processes_of_adaptive_shards_are_killed_at_once_and_lose_nothing() {
+fn all(machines: &Machines) -> Vec<StatusReport> {
+    (0..SHARDS)
+        .flat_map(|shard| machines.reports(shard))
+        .collect()
+}
+
+/// Kills all processes of adaptive shards while receipts commit. Returns the machines, and the value of their keys.
+fn killed_under_load() -> (Machines, u32) {
     let mut machines = Machines::with(&[SMALL_LIMIT, "--durability=adaptive"]);
     machines.configure(THREE, SHARDS);
     (0..3).for_each(|it| machines.start(it));
     machines.run("cluster check", "one owner");
     machines.wait_primaries([0, 1, 2]);
-    let all = |machines: &Machines| (0..SHARDS).flat_map(|it| machines.reports(it)).collect();
     let (mut client, mut rounds) = (Client::of(vec![machines.url(0, 0)]), 0);
     let mut count = || {
         rounds += 1;
@@ -250,7 +255,30 @@ fn all_processes_of_adaptive_shards_are_killed_at_once_and_lose_nothing() {
     // The shards die with their supervisors.
     machines.running = Default::default();
     wait_until("their end", || !reports.iter().any(|it| is_running(it.pid)));
+    (machines, rounds)
+}
 
+#[test]
+fn one_command_lets_all_shards_go_on_without_an_absent_machine() {
+    let (mut machines, _) = killed_under_load();
+    // Two shards have lost their primary's copy. The third one's primary is on the absent machine.
+    for copy in fs::read_dir(machines.lab.shared_memory().unwrap()).unwrap() {
+        fs::remove_dir_all(copy.unwrap().path()).unwrap();
+    }
+    (0..2).for_each(|machine| machines.start(machine));
+    wait_until("their start", || {
+        all(&machines).len() == 2 * usize::from(SHARDS)
+    });
+    machines.run("confirm-loss --without 2", "the group serves");
+    machines.run("cluster check", "one owner");
+    machines.start(2);
+    machines.run("confirm-loss", "shard 2");
+    machines.run("wait-normal --all", "");
+}
+
+#[test]
+fn all_processes_of_adaptive_shards_are_killed_at_once_and_lose_nothing() {
+    let (mut machines, rounds) = killed_under_load();
     (0..3).for_each(|it| machines.start(it));
     machines.run("wait-normal --all", "");
     let mut client = Client::of(vec![machines.url(0, 0)]);

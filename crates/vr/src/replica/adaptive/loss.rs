@@ -19,6 +19,14 @@ pub struct Loss {
     pub op: OpNumber,
 }
 
+/// The members whose logs a new primary has seen when it records a loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::replica) enum Witnesses {
+    AllMembers,
+    /// An absent voter or a learner may have executed ops that the view lacks.
+    SomeMembers,
+}
+
 impl Replica<'_> {
     /// The group's unconfirmed loss, as of the commit number.
     #[must_use]
@@ -45,11 +53,20 @@ impl Replica<'_> {
     }
 
     /// Ends the first log of the new view with the record, so that no replica enters the view without it.
-    pub(in crate::replica) fn record_loss(&mut self) {
+    pub(in crate::replica) fn record_loss(&mut self, witnesses: Witnesses) {
         // Nothing was ordered after the op that ends an epoch, so nothing is lost.
-        if !self.is_closing() && kept(Rule::LossRecorded) {
-            let entry = self.loss_entry(LossEvent::Lost);
-            self.log.append(entry);
+        if self.is_closing() || !kept(Rule::LossRecorded) {
+            return;
+        }
+        let entry = self.loss_entry(LossEvent::Lost);
+        self.log.append(entry);
+        if witnesses == Witnesses::SomeMembers && kept(Rule::LostNumbersUsedUp) {
+            // A commit number never falls, and a disk keeps its highest checkpoint. So a member that has executed lost
+            // ops can take only a checkpoint of a later op. Confirming op 0 has no effect in any release.
+            let padding = self.loss_entry(LossEvent::Confirmed(OpNumber(0)));
+            for _ in 0..self.most_unsynced_ops() {
+                self.log.append(padding.clone());
+            }
         }
     }
 

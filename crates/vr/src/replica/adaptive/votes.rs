@@ -1,4 +1,4 @@
-//! Whether the logs of a quorum's votes have every committed op (rules 42, 51 and 53).
+//! Whether the logs of a quorum's votes have every committed op (rules 42, 51, 53 and 55).
 
 use crate::ids::ReplicaId;
 use crate::members::Members;
@@ -6,10 +6,12 @@ use crate::message::DoViewChange;
 use crate::rules::{Rule, kept};
 
 /// What a new primary does with the votes of at least a quorum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verdict {
-    /// It waits for more.
+    /// It waits for more, since too few logs are verified.
     Wait,
+    /// It waits for more, unless an operator accepts the loss of the ops that no quorum has synced (rule 55).
+    NeedsPermission,
     /// It starts the view with the best log.
     Start,
     /// It does so, and records that acknowledged ops may be lost.
@@ -44,6 +46,9 @@ impl Verdict {
             (true, false) => Verdict::StartWithLoss,
             (true, true) => Verdict::Start,
             (false, true) if has_synced_ops => Verdict::Start,
+            (false, false) if has_synced_ops || !kept(Rule::PermissionNeedsVerifiedLogs) => {
+                Verdict::NeedsPermission
+            }
             (false, _) => Verdict::Wait,
         }
     }

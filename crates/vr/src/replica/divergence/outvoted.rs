@@ -1,6 +1,6 @@
 //! An outvoted state is saved before it is replaced (protocol.md, rule 33). The majority may be
-//! wrong, and clients may have seen replies that only this state reflects. So is a state with committed
-//! ops that the group has lost (rule 43).
+//! wrong, and clients may have seen replies that only this state reflects. So is a state with
+//! ops that the group has lost (rules 43 and 55).
 
 use alloc::string::String;
 
@@ -8,7 +8,9 @@ use crate::ids::OpNumber;
 use crate::message::{Entry, LogEnd};
 use crate::replica::Replica;
 use crate::replica::log::chain;
+use crate::replica::normal::log_clock::records_loss;
 use crate::replica::start::saved::Tail;
+use crate::rules::{Rule, kept};
 
 /// What is saved of the present state.
 #[derive(Clone, Debug, Default, Hash)]
@@ -17,8 +19,18 @@ pub(super) struct OutvotedFile {
     op: Option<OpNumber>,
     /// Whether the driver is still writing. It has one state at a time, perhaps an earlier one.
     writing: bool,
-    /// The group lacks this committed op, and whether the driver has been given the state with it.
-    pub(super) lost: Option<(OpNumber, bool)>,
+    pub(super) lost: Option<LostOps>,
+}
+
+/// Ops of this replica that its group lacks.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(in crate::replica) struct LostOps {
+    /// The lowest op that is known to be one of them.
+    op: OpNumber,
+    /// Whether the group has recorded the loss itself (rule 53).
+    is_recorded: bool,
+    /// Whether the driver has been given the state with them.
+    is_given: bool,
 }
 
 impl OutvotedFile {
@@ -30,6 +42,11 @@ impl OutvotedFile {
     /// This replica leads. Replies to ops after the file's need another file.
     pub(super) fn served_up_to(&mut self, commit: OpNumber) {
         self.op.take_if(|op| *op < commit);
+    }
+
+    /// The next view's log may have the ops that the last one lacked.
+    pub(super) fn leave_view(&mut self) {
+        self.lost.take_if(|lost| !lost.is_given);
     }
 
     pub(super) fn on_saved(&mut self) {
@@ -52,24 +69,42 @@ impl Replica<'_> {
         !self.integrity.file.writing
     }
 
-    /// A view's log lacks this committed op. Has the driver save state and log, once.
-    pub(in crate::replica) fn save_lost_ops(&mut self, op: OpNumber) {
-        if self.integrity.file.lost.is_none() {
-            self.integrity.file.lost = Some((op, false));
-            let reason = self.lost_ops_reason().unwrap_or_default();
-            self.out.warn(reason);
-        }
+    /// A view's log lacks this committed op.
+    pub(in crate::replica) fn note_lost_op(&mut self, op: OpNumber) -> &mut LostOps {
+        let lost = self.integrity.file.lost.get_or_insert(LostOps {
+            op,
+            is_recorded: false,
+            is_given: false,
+        });
+        lost.op = lost.op.min(op);
+        lost
+    }
+
+    /// Has the driver save state and log with the lost ops, once. Returns whether they are in a file.
+    pub(in crate::replica) fn save_lost_ops(&mut self) -> bool {
         let file = &mut self.integrity.file;
-        if let Some((_, is_given @ false)) = file.lost.as_mut().filter(|_| !file.writing) {
-            (*is_given, file.writing) = (true, true);
+        if let Some(lost) = file
+            .lost
+            .as_mut()
+            .filter(|lost| !lost.is_given && !file.writing)
+        {
+            (lost.is_given, file.writing) = (true, true);
+            self.out.warn(self.lost_ops_reason().unwrap_or_default());
             let (state, tail) = (self.checkpoint_of_now().stored(), self.tail());
             self.out.save_outvoted(state, tail);
         }
+        self.integrity.file.lost.is_none() || !self.integrity.file.writing
     }
 
-    /// Whether the log may be replaced by one that has these entries after `start`. If the group
-    /// lacks committed ops, that has to wait until they are in a file.
-    pub(in crate::replica) fn may_replace_log(&mut self, start: LogEnd, entries: &[Entry]) -> bool {
+    /// Whether the log may be replaced by one that has these entries after `start`. If the group lacks ops that it may
+    /// have acknowledged, that has to wait until they are in a file. `earlier_loss` is the op of the last loss that the new
+    /// log records up to `start`.
+    pub(in crate::replica) fn may_replace_log(
+        &mut self,
+        start: LogEnd,
+        entries: &[Entry],
+        earlier_loss: Option<OpNumber>,
+    ) -> bool {
         let is_lost = |known: &LogEnd| {
             let ops = (start.op.0 + 1..=known.op.0).map(OpNumber);
             let end = ops.zip(entries).fold(start, |end, (op, entry)| LogEnd {
@@ -79,36 +114,76 @@ impl Replica<'_> {
             // A later checkpoint doesn't show which ops it has.
             start.op <= known.op && end != *known
         };
-        let found = self.integrity.file.lost.map(|(op, _)| op);
-        let Some(op) = found.or(self.disk.committed.filter(is_lost).map(|it| it.op)) else {
-            return true;
-        };
-        self.save_lost_ops(op);
-        !self.integrity.file.writing
+        if let Some(known) = self.disk.committed.filter(is_lost) {
+            self.note_lost_op(known.op);
+        }
+        let records = (start.op.0 + 1..).zip(entries);
+        let records = records
+            .filter(|(_, entry)| records_loss(entry))
+            .map(|(op, _)| OpNumber(op));
+        let mut losses = earlier_loss.into_iter().chain(records);
+        if let Some(op) = losses.find(|op| self.is_given_up_by_loss_at(*op)) {
+            self.note_lost_op(op).is_recorded = true;
+        }
+        self.save_lost_ops()
+    }
+
+    /// Whether this log has an op in the place in which the group's log records a loss.
+    fn is_given_up_by_loss_at(&self, op: OpNumber) -> bool {
+        // A record of this log that isn't committed follows all ops that its view inherited.
+        let own_record = self.logged_loss().filter(|own| *own > self.commit);
+        op > self.latest_loss()
+            && op <= self.log.op()
+            && own_record.is_none_or(|own| op < own)
+            && !self.log.entry(op).is_some_and(records_loss)
+            && kept(Rule::GivenUpOpsSaved)
     }
 
     /// The same if the log is only cut after `end`.
     pub(in crate::replica) fn may_cut_log(&mut self, end: LogEnd) -> bool {
-        self.may_replace_log(end, &[])
+        self.may_replace_log(end, &[], None)
     }
 
-    /// Whether this replica has committed ops that its group lacks.
-    #[must_use]
-    pub fn has_lost_ops(&self) -> bool {
+    /// Whether this replica has ops that its group lacks.
+    pub(in crate::replica) fn has_lost_ops(&self) -> bool {
         self.integrity.file.lost.is_some()
     }
 
+    /// Whether it has executed such ops, so that it needs a checkpoint of the group.
+    pub(in crate::replica) fn has_executed_lost_ops(&self) -> bool {
+        (self.integrity.file.lost).is_some_and(|lost| lost.op <= self.commit)
+    }
+
+    /// Whether it has such ops, and the group doesn't know of their loss.
+    #[must_use]
+    pub fn has_unrecorded_loss(&self) -> bool {
+        (self.integrity.file.lost).is_some_and(|lost| !lost.is_recorded)
+    }
+
     pub(in crate::replica) fn lost_ops_reason(&self) -> Option<String> {
-        let (op, _) = self.integrity.file.lost?;
-        let next = match op > self.commit {
-            true => "and then rejoins",
-            false => {
-                "and doesn't rejoin: copy that file, and start the replica with an empty state directory"
-            }
+        let LostOps {
+            op, is_recorded, ..
+        } = self.integrity.file.lost?;
+        let what = if is_recorded {
+            alloc::format!(
+                "the group has gone on without this replica, and has given up its op {op}"
+            )
+        } else {
+            alloc::format!(
+                "the group has lost acknowledged writes: op {op} is committed here, and missing there"
+            )
+        };
+        let when = if op <= self.commit && !is_recorded {
+            alloc::format!(
+                " when the group has passed op {}. To rejoin at once, copy that file, and start the replica with an empty \
+                 state directory",
+                self.commit
+            )
+        } else {
+            String::new()
         };
         Some(alloc::format!(
-            "the group has lost acknowledged writes: op {op} is committed here, and missing there. This replica saves its \
-             state as outvoted-N.backup, {next}"
+            "{what}. This replica saves its state as outvoted-N.backup, and rejoins{when}"
         ))
     }
 }

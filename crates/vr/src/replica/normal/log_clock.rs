@@ -49,6 +49,16 @@ pub(in crate::replica) fn needs_disk(entry: &Entry) -> bool {
     )
 }
 
+/// Whether an entry is the record of a loss.
+pub(in crate::replica) fn records_loss(entry: &Entry) -> bool {
+    entry.is_clock()
+        && !entry.is_fragment()
+        && matches!(
+            postcard::from_bytes(&entry.op),
+            Ok((Setting { .. }, LossEvent::Lost))
+        )
+}
+
 /// The body of a clock entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::replica) struct Setting {

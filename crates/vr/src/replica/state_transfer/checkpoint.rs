@@ -292,6 +292,14 @@ fn read_front(bytes: &[u8]) -> Result<(Front, LogClock), RestoreError> {
     Ok((front, clock))
 }
 
+impl Checkpoint {
+    /// The op that records the last loss in this checkpoint's history.
+    pub(super) fn latest_loss(&self) -> Option<OpNumber> {
+        let (_, clock) = read_front(self.content.both().0).ok()?;
+        Some(clock.losses?.latest)
+    }
+}
+
 impl StoredCheckpoint {
     /// The wall times of its op, and of the entries after it.
     ///

@@ -114,12 +114,11 @@ impl Replica<'_> {
             return GroupReply::NotYet("this replica has no state yet".into());
         }
         self.readers.log.on_request(reader, durable, self.now);
+        let not_yet = self.await_stable(self.commit);
         let op = self.stable_commit();
-        if let Some(reply) = self.instability_of(op) {
-            return reply;
-        }
-        let digest = self.log.digest_at(op);
-        let digest = digest.expect("the commit number is in the log");
+        let Some(digest) = self.log.digest_at(op) else {
+            return not_yet.expect("the commit number is in the log");
+        };
         let leads = self.is_serving_primary() && self.led_lately();
         GroupReply::Log(LogReply {
             epoch: self.epoch.number,

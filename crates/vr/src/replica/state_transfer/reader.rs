@@ -75,8 +75,10 @@ impl Replica<'_> {
             return GroupReply::NotYet("this replica's state has diverged".into());
         }
         match self.keep_for_reader(name, false) {
+            // A disk that hangs must not prevent a backup.
+            Ok((shown, _)) if self.disk.hangs => GroupReply::Checkpoint(shown),
             Ok((shown, _)) => self
-                .instability_of(shown.op)
+                .await_stable(shown.op)
                 .unwrap_or(GroupReply::Checkpoint(shown)),
             Err(why) => GroupReply::NotYet(why.into()),
         }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use electrode_vr::{Message, ReplicaId};
+use electrode_vr::{Message, ReplicaId, Status, View};
 
 use super::super::histories::{Histories, NOTHING};
 use super::super::letters::{Letters, of_the_fast_path};
@@ -118,6 +118,13 @@ impl Locals {
         }
         if own.leads && own.node.core().epoch().number < self.bounds.changes {
             events.push(Event::Change);
+        }
+        let (status, view) = own.node.core().status_and_view();
+        let members = own.node.core().members();
+        if self.bounds.permissions && status == Status::ViewChange && members.leads(view) {
+            for voter in members.voters() {
+                events.extend((0..view.0).map(|normal| Event::Permit(View(normal), voter)));
+            }
         }
         let steps = self.steps((local, who), events, false, letters, histories);
         self.own.insert(local, Rc::clone(&steps));

@@ -247,11 +247,11 @@ impl Storage for Timeless<'_> {
     }
 
     fn save_outvoted(&mut self, _: electrode_vr::GroupId, _: electrode_vr::SavedState) {
-        unreachable!("its state machine is deterministic")
+        // Nothing reads that file.
     }
 
     fn outvoted_saved(&mut self) -> bool {
-        unreachable!("nothing is being saved")
+        true
     }
 
     fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, Ended> {

@@ -19,6 +19,7 @@ const QUIET: Bounds = Bounds {
     checkpoint_ops: 1 << 20,
     disk: false,
     adaptive: false,
+    permissions: false,
     most_states: u64::MAX,
 };
 

@@ -1,0 +1,199 @@
+//! Voters don't return after a power cut, and the majority goes on without them (docs/internals/adaptive.md, rule 55).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use electrode_lab::{Disk, patience};
+use redis::Commands as _;
+
+use super::{cut_power, is_skipped, under_load, with_group};
+use crate::redis::archive::Archive;
+use crate::redis::harness::Group;
+use crate::redis::source::{connect, expect};
+use crate::setup;
+
+fn listed(replicas: &[usize]) -> String {
+    let indexes: Vec<String> = replicas.iter().map(usize::to_string).collect();
+    indexes.join(",")
+}
+
+/// Runs an admin command with the group's key.
+#[track_caller]
+fn admin(group: &Group, line: &str, code: i32, words: &str) {
+    let key = setup::key_file(group).map(|file| format!("--group-key-file={}", file.display()));
+    let arguments: Vec<&str> = line.split(' ').chain(key.as_deref()).collect();
+    expect(group, &arguments, code, words);
+}
+
+#[track_caller]
+fn go_on_without(group: &Group, absent: &[usize], words: &str) {
+    let (absent, timeout) = (listed(absent), patience().as_secs());
+    admin(
+        group,
+        &format!("confirm-loss --without {absent} --timeout {timeout}"),
+        0,
+        words,
+    );
+}
+
+/// Starts these replicas. Returns whether they wait for the others: a stalled machine may have cleared its flag just
+/// before the power cut.
+fn start_and_wait(group: &mut Group, present: &[usize]) -> bool {
+    for index in present {
+        group.spawn(*index);
+    }
+    group.poll("a view, or the wait for voters", || {
+        let mut reports = present.iter().filter_map(|index| group.status(*index));
+        reports.find_map(|report| {
+            let waits = !report.awaited_voters.is_empty();
+            (waits || report.is_ready() && report.role == "primary").then_some(waits)
+        })
+    })
+}
+
+/// A bare majority loses power under load, and returns. The primary and the others keep running, but are stopped
+/// meanwhile. Returns the majority, which waits, and the absent voters.
+fn lose_majority(group: &mut Group, disks: &[Disk]) -> (Vec<usize>, Vec<usize>) {
+    for _ in 0..10 {
+        let (mut present, mut absent) = (Vec::new(), Vec::new());
+        under_load(group, |group| {
+            absent = vec![group.primary()];
+            present = group.backups();
+            absent.extend(present.split_off(group.size() / 2 + 1));
+            cut_power(group, disks, &present);
+        });
+        absent.sort_unstable();
+        absent.iter().for_each(|index| group.pause(*index));
+        if start_and_wait(group, &present) {
+            return (present, absent);
+        }
+        absent.iter().for_each(|index| group.resume(*index));
+        group.wait_equal();
+    }
+    panic!("the majority never waited");
+}
+
+#[test]
+fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
+    if is_skipped() {
+        return;
+    }
+    for replicas in [3, 5] {
+        with_group(replicas, "none", |group, disks| {
+            let archive = Archive::new();
+            let archiver = archive.start(group, &[]);
+            let mut connection = connect(group, 0);
+            let () = connection.set("synced", "yes").unwrap();
+            redis::cmd("waitaof")
+                .arg(&[1, 1, 0])
+                .exec(&mut connection)
+                .unwrap();
+            let (present, absent) = lose_majority(group, disks);
+
+            let command = format!("confirm-loss --without {}", listed(&absent));
+            group.poll("the remedy in status", || {
+                let shown = String::from_utf8(group.run(&["status"]).stdout).unwrap();
+                shown.contains(&command).then_some(())
+            });
+            let file = group.config().with_extension("backup");
+            let (survivor, file) = (present[0], file.display());
+            admin(
+                group,
+                &format!("backup --replica {survivor} --output {file}"),
+                0,
+                "",
+            );
+            admin(group, "confirm-loss --without 7", 1, "no voter");
+            admin(group, &format!("{command},{survivor}"), 1, "no majority");
+            admin(
+                group,
+                &format!("confirm-loss --without {survivor} --timeout 2"),
+                1,
+                "is missing too",
+            );
+
+            go_on_without(group, &absent, "may be lost");
+            let mut connection = connect(group, survivor);
+            assert_eq!(connection.get("synced"), Ok("yes".to_owned()));
+            let () = connection.set("later", "yes").unwrap();
+
+            absent.iter().for_each(|index| group.resume(*index));
+            let reports = group.wait_equal();
+            assert!(reports.iter().all(|report| report.lost_writes.is_none()));
+            // The old primary has ordered at least the write for which the load was waiting.
+            assert!(
+                absent
+                    .iter()
+                    .any(|index| group.state_dir(*index).join("outvoted-1.backup").exists())
+            );
+            for index in absent.iter().copied() {
+                group.kill(index);
+                group.spawn(index);
+                group.wait_equal();
+            }
+            expect(group, &["status"], 5, "may be lost");
+            admin(group, "confirm-loss", 0, "confirmed");
+            go_on_without(group, &absent, "reports no loss");
+            archive.wait(group);
+            assert!(
+                !archiver.output().contains("has lost"),
+                "{}",
+                archiver.output()
+            );
+        });
+    }
+}
+
+/// The content of a replica's promise and log.
+fn read_files(state_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let log = fs::read_dir(state_dir.join("log")).unwrap();
+    let paths = log
+        .map(|entry| entry.unwrap().path())
+        .chain([state_dir.join("promise")]);
+    paths
+        .map(|path| (path.clone(), fs::read(path).unwrap()))
+        .collect()
+}
+
+#[test]
+fn an_archive_that_is_ahead_of_a_recorded_loss_goes_on_from_a_checkpoint() {
+    if is_skipped() {
+        return;
+    }
+    with_group(3, "none", |group, disks| {
+        let archive = Archive::new();
+        let mut archiver = archive.start(group, &[]);
+        let (present, absent) = lose_majority(group, disks);
+        let (rolled_back, absent) = (present[0], absent[0]);
+        present.iter().for_each(|index| group.kill(*index));
+        let files = read_files(&group.state_dir(rolled_back));
+
+        // The archive gets ops that no voter will have, as it could from a replica of 0.5.0.
+        group.resume(absent);
+        group.spawn(rolled_back);
+        let () = connect(group, rolled_back).set("lost", "yes").unwrap();
+        let ahead = archive.wait(group);
+        group.kill(absent);
+        group.kill(rolled_back);
+        for path in read_files(&group.state_dir(rolled_back)).keys() {
+            if !files.contains_key(path) {
+                fs::remove_file(path).unwrap();
+            }
+        }
+        files
+            .iter()
+            .for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+
+        assert!(start_and_wait(group, &present));
+        go_on_without(group, &[absent], "may be lost");
+        archiver.wait_printed("has lost the archive's last ops", 1);
+        archive.wait(group);
+        expect(
+            group,
+            &["restore", &archive.path(), "--check", "--until", &ahead],
+            0,
+            "",
+        );
+    });
+}
