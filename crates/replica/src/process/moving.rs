@@ -102,7 +102,7 @@ impl Moving {
         }
         self.postpone(now);
         let (own, address) = (self.own, self.address);
-        if works && is_listed(epoch, own, address) {
+        if works && successor.is_none() && is_listed(epoch, own, address) {
             self.due = None;
             return;
         }

@@ -608,3 +608,12 @@ fn rule_15_a_start_waits_for_no_lease_at_a_backup_that_goes_on_or_at_the_only_vo
         assert_eq!(bench.shows().status, electrode_vr::Status::Normal);
     }
 }
+
+#[test]
+fn a_backup_that_starts_from_its_disk_is_in_a_working_group_only_after_a_heartbeat() {
+    let mut backup = restored(on_disk(3, 1), 0, stored([enter(0, 0, &entries(&["a"]))]));
+    backup.tick();
+    assert!(!backup.replica.is_in_working_group());
+    backup.hear(0, commit(0, 1));
+    assert!(backup.replica.is_in_working_group());
+}

@@ -25,7 +25,9 @@ impl Replica<'_> {
     /// Whether this replica leads a quorum, or follows a live primary.
     #[must_use]
     pub fn is_in_working_group(&self) -> bool {
-        self.status == Status::Normal && self.has_live_primary()
+        // A backup that starts from its disk assumes a primary for one election timeout.
+        let has_evidence = self.is_primary() || self.echo(self.view).0 > 0;
+        self.status == Status::Normal && has_evidence && self.has_live_primary()
     }
 
     /// The reply to a replica of this group and epoch that isn't a member at its address.
