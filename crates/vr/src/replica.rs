@@ -303,6 +303,16 @@ impl<'m> Replica<'m> {
     pub fn snapshot(&self) -> Snapshot {
         let state = self.machine.snapshot();
         Snapshot {
+            state_bytes: state.length(),
+            state_digest: state.digest(),
+            ..self.summary()
+        }
+    }
+
+    /// The same with 0 for the state's length and digest, which cost a snapshot of the state machine.
+    #[must_use]
+    pub fn summary(&self) -> Snapshot {
+        Snapshot {
             group: self.group,
             status: self.status,
             no_quorum: self.has_no_quorum(),
@@ -319,8 +329,8 @@ impl<'m> Replica<'m> {
                 .log
                 .digest_at(self.commit)
                 .expect("the commit number is in the log"),
-            state_bytes: state.length(),
-            state_digest: state.digest(),
+            state_bytes: 0,
+            state_digest: Digest(0),
             checkpoint: self.checkpoints.last_due(),
             log_entries: self.log.entries(),
             log_bytes: self.log.bytes(),

@@ -492,6 +492,8 @@ rules! {
     ArchivedWhenSynced,
     /// A backup that loses a few Prepares at random gets no unicast copies.
     RandomLossIsNoBadPath,
+    /// A group lists a member only at the address from which the request for that has come.
+    MoveComesFromAddress,
     /// The numbers of ops rise after a loss.
     LossRaisesNumbers,
     /// All sessions end at a loss.

@@ -286,7 +286,7 @@ impl Checks {
         self.steps += 1;
         let node = process.id();
         let replica = process.core();
-        let now = replica.snapshot();
+        let now = replica.summary();
         let at = self.at;
         if self.adaptive.is_on {
             self.look_at_adaptive(replica, &now, disk, node);
@@ -363,7 +363,7 @@ impl Checks {
         );
         self.require(committed::RULE, verdict);
         if replica.ledger().flaw() == 0 {
-            let verdict = self.states.check(now, node);
+            let verdict = self.states.check(&replica.snapshot(), node);
             self.require(states::RULE, verdict);
         }
         if leads {
@@ -535,7 +535,7 @@ impl Checks {
             Message::PrepareOk(PrepareOk {
                 view, op, last_op, ..
             }) => {
-                let now = process.core().snapshot();
+                let now = process.core().summary();
                 let verdict = acks::by_user_space(&now, op, last_op, node);
                 self.require(acks::RULE, verdict);
                 self.acked.note(view, node, op, last_op);
@@ -679,14 +679,14 @@ impl Checks {
 
     /// User space opens a slot.
     pub(crate) fn slot_opened(&mut self, process: Seen<'_>, generation: u16, op: OpNumber) {
-        let (node, commit) = (process.id(), process.core().snapshot().commit);
+        let (node, commit) = (process.id(), process.core().summary().commit);
         let verdict = self.lives[node].slots.open(generation, op, commit, node);
         self.require(slots::RULE, verdict);
     }
 
     /// User space counts acks that a slot's word holds.
     pub(crate) fn counted(&mut self, process: Seen<'_>, op: OpNumber, acks: u16) {
-        let view = process.core().snapshot().view;
+        let view = process.core().summary().view;
         let verdict = slots::check(&self.adaptive.held, view, op, acks, process.id());
         self.require(slots::RULE, verdict);
     }
@@ -704,7 +704,7 @@ impl Checks {
             // Any replica tells who the members are, as far as it knows.
             return;
         }
-        let now = process.core().snapshot();
+        let now = process.core().summary();
         let leads = now.status == Status::Normal && now.role == Role::Primary;
         let life = &mut self.lives[process.id()];
         let asked = (client, token);
@@ -718,7 +718,7 @@ impl Checks {
         let read = request.is_read() && done;
         let life = &self.lives[process.id()];
         if read && life.asked == Some((client, request)) && !alone {
-            let view = process.core().snapshot().view;
+            let view = process.core().summary().view;
             let verdict = leases::read(life, self.views.last().copied(), view, process.id());
             self.require(leases::RULE, verdict);
         }

@@ -17,6 +17,10 @@ use electrode_sim::{
     Acceleration, Bounds, Engine, Failure, Plan, Programs, Report, run, run_traced,
 };
 
+/// The system's allocator would take a sixth of a seed's time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Simulated groups from seeds: the real core and the real programs under every fault, checked after every step.
 #[derive(FromArgs, Debug)]
 struct Options {

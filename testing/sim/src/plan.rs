@@ -187,6 +187,8 @@ pub struct Plan {
     pub(crate) coordination: bool,
     /// The state machine isn't deterministic: now and then one replica's state gets a flaw.
     pub(crate) divergence: bool,
+    /// Replicas refuse to list an address that the request didn't come from. Other runs ask from the operator's host.
+    pub(crate) checks_moves: bool,
     /// An archiver follows the group.
     pub(crate) archives: bool,
     /// The highest level of operations that this replica knows.
@@ -374,6 +376,7 @@ impl Plan {
             upgrade: Random::new(seed ^ 0x1e7e).chance(200),
             coordination: false,
             divergence: false,
+            checks_moves: false,
             archives: false,
             level: 0,
             changes: changes(seed, replicas, only_loss),

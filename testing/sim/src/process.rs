@@ -202,6 +202,9 @@ impl Process {
         if plan.encrypt_from.is_some() {
             assert!(door.require_encryption(), "such a plan has a key");
         }
+        if plan.checks_moves {
+            door.check_moves();
+        }
         let configured = (0..plan.replicas).map(|of| plan.layout.address(Host::Replica(of)));
         door.configure(&configured.collect::<Vec<_>>());
         let mut host = programs.any().then(|| {
@@ -300,7 +303,7 @@ impl Process {
 
     /// Whether it has the group's state, as far as it was decided when it got it.
     pub(crate) fn has_state(&self) -> bool {
-        let status = self.core().snapshot().status;
+        let status = self.core().summary().status;
         !matches!(status, Status::Recovering | Status::Starting)
     }
 

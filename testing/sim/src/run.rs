@@ -25,6 +25,7 @@ mod slow_disks;
 mod starvation;
 mod stepped;
 mod vanishing;
+mod wrong_addresses;
 
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -57,6 +58,7 @@ pub use readiness::run_hung_disks;
 pub use slow_disks::run_slow_disks;
 pub use stepped::Stepped;
 pub use vanishing::run_vanishing_files;
+pub use wrong_addresses::run_wrong_addresses;
 
 const PROGRESS: Rule = Rule {
     name: "a healed group works again in bounded time, its fast path armed",

@@ -880,7 +880,7 @@ impl World {
         let armed = self
             .process(node)
             .filter(|process| process.armed() == Some(Armed::Primary));
-        let view = armed.map(|process| process.core().snapshot().view);
+        let view = armed.map(|process| process.core().summary().view);
         if view.is_some() && view != self.machines[node].led {
             self.machines[node].led = view;
             if self.hears_old_acks.take_if(|of| *of == node).is_some() {
@@ -971,7 +971,7 @@ impl World {
         let mut views = BTreeSet::new();
         self.machines.iter().enumerate().all(|(node, machine)| {
             machine.process.as_ref().is_some_and(|process| {
-                let now = process.core().snapshot();
+                let now = process.core().summary();
                 views.insert(now.view);
                 // A primary that has stepped down says why; it is silent until a backup asks for
                 // another view.
@@ -1016,7 +1016,7 @@ impl World {
             .map(|(node, machine)| match &machine.process {
                 None => format!("{node}: down"),
                 Some(process) => {
-                    let now = process.core().snapshot();
+                    let now = process.core().summary();
                     let (armed, reason) = (
                         if now.armed { ", armed" } else { "" },
                         now.reason.unwrap_or_default(),

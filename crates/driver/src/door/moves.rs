@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{ClientId, GroupReply, Reply, View, Wish};
 use electrode_wire::Question;
 
@@ -35,7 +36,8 @@ impl Door {
         let source = known.address;
         let wanted = address.parse::<SocketAddr>().ok()?.ip();
         // Releases up to 0.5.0 leave the source to the kernel, which takes 127.0.0.1 for all of loopback.
-        if wanted == source.ip() || wanted.is_loopback() && source.ip().is_loopback() {
+        let is_reached = wanted == source.ip() || wanted.is_loopback() && source.ip().is_loopback();
+        if is_reached || !kept(Rule::MoveComesFromAddress) {
             return None;
         }
         let why = format!(

@@ -36,7 +36,7 @@ impl Offices {
     /// After each step of the core.
     pub(super) fn note(&mut self, process: Seen<'_>, at: u64) {
         let core = process.core();
-        let present = core.is_serving_primary().then(|| core.snapshot().view);
+        let present = core.is_serving_primary().then(|| core.summary().view);
         for (view, end) in &mut self.led {
             if Some(*view) != present {
                 end.get_or_insert(at);

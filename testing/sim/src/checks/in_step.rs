@@ -20,7 +20,7 @@ pub(super) fn check(process: Seen<'_>) -> Verdict {
     if !process.accelerated() {
         return Ok(());
     }
-    let (node, now) = (process.id(), process.core().snapshot());
+    let (node, now) = (process.id(), process.core().summary());
     // A primary that has left its office is silent, and so is its kernel.
     if now.status != Status::Normal || now.resigned {
         return Ok(());

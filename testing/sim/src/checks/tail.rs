@@ -28,7 +28,7 @@ pub(super) const SOUND: Rule = Rule {
 
 /// How far log and ring reach without a gap.
 pub(super) fn stored_through(process: Seen<'_>) -> OpNumber {
-    let op = process.core().snapshot().op;
+    let op = process.core().summary().op;
     if !process.accelerated() {
         return op;
     }
@@ -53,7 +53,7 @@ pub(super) fn check(process: Seen<'_>) -> Verdict {
     if !process.accelerated() {
         return Ok(());
     }
-    let now = process.core().snapshot();
+    let now = process.core().summary();
     if now.armed != process.armed().is_some() {
         return Err(format!(
             "replica {} believes that its kernel's part runs: {}; it does: {:?}",
@@ -101,7 +101,7 @@ pub(super) fn accepted(
             "the kernel of replica {node} moves its last op from {from} to {to}"
         ));
     }
-    let status = process.core().snapshot().status;
+    let status = process.core().summary().status;
     let promised = disk.map(|promise| promise.view);
     if promised != Some(view) || status != Status::Normal {
         return Err(format!(

@@ -21,7 +21,7 @@ impl World {
     /// Whether a replica is up and takes part.
     pub(crate) fn is_normal(&self, node: usize) -> bool {
         let process = self.process(node);
-        process.is_some_and(|process| process.core().snapshot().status == Status::Normal)
+        process.is_some_and(|process| process.core().summary().status == Status::Normal)
     }
 
     /// A random replica.
@@ -43,7 +43,7 @@ impl World {
     /// one of the highest view.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |node: &usize| {
-            let now = self.process(*node)?.core().snapshot();
+            let now = self.process(*node)?.core().summary();
             (now.status == Status::Normal && now.role == Role::Primary).then_some((now.view, *node))
         };
         let leaders = (0..self.plan.replicas).filter_map(|node| leads(&node));

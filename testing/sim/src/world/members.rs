@@ -36,7 +36,7 @@ impl World {
             let Some(core) = self.process(node).map(Process::core) else {
                 continue;
             };
-            let (group, epoch) = (core.snapshot().group, core.epoch().number);
+            let (group, epoch) = (core.summary().group, core.epoch().number);
             let request = self.operator.request(node, group, epoch, wish);
             let to = self.plan.layout.address(Host::Replica(node));
             self.client_sends(self.clients.len() + OPERATOR, vec![(to, request)]);
@@ -54,7 +54,7 @@ impl World {
     pub(super) fn groups(&self) -> Vec<Vec<usize>> {
         let up = self.machines.iter().filter_map(|it| it.process.as_ref());
         let works = up.map(Process::core).filter(|core| {
-            let status = core.snapshot().status;
+            let status = core.summary().status;
             status == Status::Normal
         });
         let newest = works.map(|core| core.epoch().number).max().unwrap_or(0);

@@ -329,7 +329,7 @@ impl World {
             return;
         };
         let machine = &mut self.machines[node];
-        let op = machine.process.as_ref().map(|it| it.core().snapshot().op);
+        let op = machine.process.as_ref().map(|it| it.core().summary().op);
         let stored = |(late, _): &(OpNumber, Vec<u8>)| op.is_none_or(|op| *late <= op);
         if machine.late.as_ref().is_none_or(stored) {
             machine.late = Some((OpNumber(header.op.get()), frame.to_vec()));

@@ -177,6 +177,9 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::ArchivedWhenSynced,
         ) => electrode_sim::run_absent_voters(seed, programs).err(),
         Some(Rule::RandomLossIsNoBadPath) => electrode_sim::run_random_loss(seed, programs).err(),
+        Some(Rule::MoveComesFromAddress) => {
+            electrode_sim::run_wrong_addresses(seed, programs).err()
+        }
         Some(Rule::LossWindowIsATime) => electrode_sim::run_loss_window(seed, programs).err(),
         Some(Rule::AllFilesChecked) => electrode_sim::run_vanishing_files(seed, programs).err(),
         Some(Rule::UsersConfirmedFirst) => crate::redis::revoked::run(seed, programs).err(),

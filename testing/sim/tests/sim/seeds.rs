@@ -502,3 +502,8 @@ fn groups_with_adaptive_durability_go_on_without_absent_voters_when_permitted() 
 fn groups_with_random_loss_send_hardly_any_prepare_twice() {
     scenario_holds(electrode_sim::run_random_loss);
 }
+
+#[test]
+fn groups_with_a_member_at_a_wrong_address_keep_its_listed_one() {
+    scenario_holds(electrode_sim::run_wrong_addresses);
+}

@@ -1,9 +1,11 @@
 //! A clock that counts work, so that it shows the same on every machine. Visiting a client, a key or an element
 //! usually allocates or frees something, so it counts this thread's calls of the allocator.
 
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::io::Write as _;
+
+use mimalloc::MiMalloc;
 
 /// A call stands for so many nanoseconds.
 const CALL: u64 = 100;
@@ -36,25 +38,25 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-// SAFETY: it only counts, and leaves the rest to the system's allocator.
+// SAFETY: it only counts, and leaves the rest to mimalloc.
 #[expect(unsafe_code, reason = "an allocator can't be written without")]
 unsafe impl GlobalAlloc for Counting {
     // SAFETY: the caller's promises are those that the system's allocator needs.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
-        unsafe { System.alloc(layout) }
+        unsafe { MiMalloc.alloc(layout) }
     }
 
     // SAFETY: as above.
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count();
-        unsafe { System.alloc_zeroed(layout) }
+        unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     // SAFETY: as above.
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count();
-        unsafe { System.dealloc(block, layout) }
+        unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     // SAFETY: as above.
@@ -62,7 +64,7 @@ unsafe impl GlobalAlloc for Counting {
         // It allocates and frees.
         count();
         count();
-        unsafe { System.realloc(block, layout, size) }
+        unsafe { MiMalloc.realloc(block, layout, size) }
     }
 }
 
