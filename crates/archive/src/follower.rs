@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use electrode_client::GroupKey;
 use electrode_journal::sources::{DEPOSED_MS, Fetched};
 use electrode_replica::saved::{self, now};
-use electrode_vr::{GroupId, LogChunk, LogEnd, Nonce, OpNumber, UnixTime};
+use electrode_vr::{GroupId, LogEnd, MOST_UNSYNCED_OPS, Nonce, OpNumber, UnixTime};
 
 use super::access::Access;
 use super::manifest::{Checkpoint, Manifest};
@@ -45,14 +45,17 @@ pub struct Settings {
     pub retention: Option<Duration>,
 }
 
+/// A checkpoint, and the op of the latest loss in its history.
+type FetchedCheckpoint = (Checkpoint, Option<OpNumber>);
+
 struct Follower {
     access: Access,
     retention_ms: u64,
     writer: Writer,
     replicas: Replicas,
-    checkpoint: Option<JoinHandle<Result<(Checkpoint, LogEnd)>>>,
-    /// One that waits until the log has reached it, and its place in the log.
-    fetched: Option<(Checkpoint, LogEnd)>,
+    checkpoint: Option<JoinHandle<Result<FetchedCheckpoint>>>,
+    /// One that waits until the log has reached it.
+    fetched: Option<FetchedCheckpoint>,
     /// No checkpoint starts before this time.
     checkpoint_at: Instant,
     /// How far the archive has come, and since when.
@@ -175,7 +178,6 @@ impl Follower {
             Fetched::Nothing => {}
             Fetched::Chunk(chunk) if chunk.after != end => self.set_aside(chunk.end)?,
             Fetched::Chunk(chunk) => {
-                self.fetched.take_if(|(_, at)| contradicts(&chunk, *at));
                 self.writer.append(&chunk)?;
                 is_behind = self
                     .replicas
@@ -204,12 +206,14 @@ impl Follower {
         Ok(is_behind)
     }
 
-    /// The group's log lacks the archive's last op. If the group has recorded a loss, the archive keeps its ops, and goes on
+    /// The group's log lacks the archive's last op. If the group has recorded that loss, the archive keeps its ops, and goes on
     /// after a gap. `next` is a later place in the group's log.
     fn set_aside(&mut self, next: LogEnd) -> Result<()> {
         let last = self.writer.end().op;
+        // An earlier loss, which the archive has, doesn't explain this difference.
+        let explains = |loss: OpNumber| loss <= last && last.0 - loss.0 < MOST_UNSYNCED_OPS;
         ensure!(
-            self.replicas.has_recorded_loss()?,
+            self.replicas.latest_loss()?.is_some_and(explains),
             "the group's log differs from the archive's at op {last}; start a new archive in another directory"
         );
         self.writer.skip_to(next)?;
@@ -275,10 +279,19 @@ impl Follower {
                 }
             }
         }
-        if let Some((checkpoint, _)) = self
-            .fetched
-            .take_if(|(_, at)| at.op <= self.writer.end().op)
+        let end = self.writer.end().op;
+        if let Some((checkpoint, own_loss)) =
+            self.fetched.take_if(|(checkpoint, _)| checkpoint.op <= end)
         {
+            // A replica whose disk hangs gives a checkpoint that a loss can take back.
+            let loss = self.replicas.latest_loss()?;
+            if loss > own_loss && loss <= Some(checkpoint.op) {
+                log!(
+                    "warning: the group has lost the ops of the checkpoint at op {}; fetching another",
+                    checkpoint.op
+                );
+                return Ok(());
+            }
             self.writer.add(checkpoint)?;
             log!(
                 "saved a checkpoint of op {}, at {}",
@@ -309,17 +322,15 @@ fn fetch_checkpoint(
     key: GroupKey,
     group: GroupId,
     path: &Path,
-) -> Result<(Checkpoint, LogEnd)> {
+) -> Result<FetchedCheckpoint> {
     let bytes = saved::save(addresses, key, None, path, TIMEOUT, |_, _| {})?.bytes;
     let (about, state) = saved::open(path)?;
     ensure!(about.group == group, "another group answers");
-    let (op, digest) = (state.checkpoint.op, state.checkpoint.log_digest);
-    let time = state.checkpoint.times()?.now();
-    Ok((Checkpoint { op, time, bytes }, LogEnd { op, digest }))
-}
-
-/// Whether the chunk has another op in this place. A replica whose disk hangs gives a checkpoint that a loss can take back.
-fn contradicts(chunk: &LogChunk, place: LogEnd) -> bool {
-    let has_place = chunk.after.op < place.op && place.op <= chunk.end.op;
-    has_place && !(chunk.entries().into_iter().flatten()).any(|(end, _)| end == place)
+    let times = state.checkpoint.times()?;
+    let checkpoint = Checkpoint {
+        op: state.checkpoint.op,
+        time: times.now(),
+        bytes,
+    };
+    Ok((checkpoint, times.latest_loss()))
 }

@@ -86,13 +86,16 @@ impl Replicas {
         self.all.iter().map(|it| it.address).collect()
     }
 
-    /// Whether a replica's status shows that the group has ever recorded a loss.
-    pub(super) fn has_recorded_loss(&self) -> Result<bool> {
-        let answers = ask_group(&self.addresses(), Duration::from_secs(3))?;
-        let mut reports = answers
+    /// The op of the latest loss that a replica's status shows.
+    pub(super) fn latest_loss(&self) -> Result<Option<OpNumber>> {
+        let answers = ask_group(&self.addresses(), Duration::from_millis(500))?;
+        let reports = answers
             .iter()
             .filter_map(|answer| answer.report.as_ref().ok());
-        Ok(reports.any(|report| report.latest_loss_op.is_some()))
+        Ok(reports
+            .filter_map(|report| report.latest_loss_op)
+            .max()
+            .map(OpNumber))
     }
 
     fn now(&self) -> Time {

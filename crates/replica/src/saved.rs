@@ -36,7 +36,7 @@ const ANSWERING: Duration = Duration::from_millis(500);
 /// again, since a change of the primary may have dropped an op that was never committed.
 const CATCHING_UP: Duration = Duration::from_secs(1);
 
-/// How long a backup of one replica waits for the group to have a primary. After that it takes what the replica has.
+/// How long a backup of one replica waits for the group to have a primary. After that it takes that replica's log, if no other is longer.
 const ELECTING: Duration = Duration::from_secs(2);
 
 /// Why a state isn't saved, or isn't given to a replica.
@@ -97,7 +97,7 @@ pub struct Saved {
     pub op: OpNumber,
     /// How many bytes it has.
     pub bytes: u64,
-    /// As [`inspect::Held::is_incomplete`], for the directory from which it was just saved.
+    /// As [`inspect::Held::is_incomplete`], for the directory or the waiting replica from which it was just saved.
     pub is_incomplete: bool,
 }
 
@@ -115,15 +115,31 @@ pub fn save(
     patience: Duration,
     progress: impl FnMut(u64, u64),
 ) -> Result<Saved, SavedError> {
-    let (mut reader, source) = begin_within(addresses, key, replica, patience)?;
+    let Begun {
+        mut reader,
+        source,
+        is_incomplete,
+    } = begin_within(addresses, key, replica, patience)?;
     let about = About {
         app: source.app,
         group: group_of(source.group.as_deref()),
         saved: now(),
     };
-    write_to(out, |folder, name| {
+    let saved = write_to(out, |folder, name| {
         write(&mut reader, &about, folder, name, progress)
+    })?;
+    Ok(Saved {
+        is_incomplete,
+        ..saved
     })
+}
+
+/// A backup that a replica has begun.
+struct Begun {
+    reader: StateReader,
+    source: StatusReport,
+    /// Whether the group waits for voters that may have later writes.
+    is_incomplete: bool,
 }
 
 /// Saves all that a stopped replica has in its state directory, which isn't changed. `before` leaves
@@ -213,14 +229,14 @@ fn begin_within(
     key: GroupKey,
     replica: Option<usize>,
     timeout: Duration,
-) -> Result<(StateReader, StatusReport), SavedError> {
+) -> Result<Begun, SavedError> {
     let begun = Instant::now();
     let until = begun + timeout;
     loop {
         let answers = ask_group(addresses, ANSWERING);
         let answers = answers.map_err(|error| SavedError::Group(error.into()))?;
-        let awaits_primary = replica.is_none() || begun.elapsed() < ELECTING.min(timeout / 2);
-        match begin(&answers, key, replica, awaits_primary) {
+        let has_waited = begun.elapsed() >= ELECTING.min(timeout / 2);
+        match begin(&answers, key, replica, has_waited) {
             Err(SavedError::Group(MembershipError::NotYet(_) | MembershipError::Silent))
                 if Instant::now() < until => {}
             // A voter that is busy or restarts may complete the quorum.
@@ -234,13 +250,13 @@ fn begin_within(
     }
 }
 
-/// Chooses a replica, and has it take a checkpoint. Unless it `awaits_primary`, a quorum without a primary counts as none.
+/// Chooses a replica, and has it take a checkpoint. `has_waited`: an ordinary view change would be over by now.
 fn begin(
     answers: &[Answer],
     key: GroupKey,
     replica: Option<usize>,
-    awaits_primary: bool,
-) -> Result<(StateReader, StatusReport), SavedError> {
+    has_waited: bool,
+) -> Result<Begun, SavedError> {
     let known = answers.iter().filter_map(|answer| {
         let report = answer.report.as_ref().ok()?;
         Some((answer, report))
@@ -264,7 +280,24 @@ fn begin(
     let voters = answers.iter().filter(|answer| answer.votes).count();
     let has_primary = (witnesses.clone())
         .any(|(_, report)| report.status == "normal" && report.role == "primary");
-    let quorum = witnesses.clone().count() > voters / 2 && (has_primary || awaits_primary);
+    let awaits_voters =
+        !has_primary && (witnesses.clone()).any(|(_, report)| !report.awaited_voters.is_empty());
+    if awaits_voters && replica.is_none() {
+        return Err(SavedError::Incomplete(
+            "the group waits for absent voters; see `electrode status`. `electrode backup --replica I` saves what replica I has".into(),
+        ));
+    }
+    let has_most = |source: &StatusReport| {
+        (witnesses.clone()).all(|(_, other)| other.op <= source.op && other.commit <= source.commit)
+    };
+    let is_stuck = has_waited
+        && !has_primary
+        && replica.is_some()
+        && source.is_some_and(|(_, report)| has_most(report));
+    let has_majority = witnesses.clone().count() > voters / 2;
+    // Such a majority commits nothing, so the backup takes the whole log.
+    let is_incomplete = awaits_voters || has_majority && is_stuck;
+    let quorum = has_majority && !is_incomplete;
     if !quorum && replica.is_none() {
         let answer = witnesses.count();
         return Err(SavedError::NoQuorum { answer, voters });
@@ -305,7 +338,11 @@ fn begin(
         Err(MembershipError::TooOld) if !quorum => begin(Some(report.op))?,
         begun => begun?,
     };
-    Ok((reader, report.clone()))
+    Ok(Begun {
+        reader,
+        source: report.clone(),
+        is_incomplete,
+    })
 }
 
 fn write(

@@ -48,7 +48,9 @@ pub use payload::Payload;
 pub use pieces::Pieces;
 pub use random::SplitMix64;
 pub use registration::Registration;
-pub use replica::adaptive::{LOSS_WINDOW_NS, Loss, SyncReply, SyncRequest, Verdict};
+pub use replica::adaptive::{
+    LOSS_WINDOW_NS, Loss, MOST_UNSYNCED_OPS, SyncReply, SyncRequest, Verdict,
+};
 pub use replica::delegation::{Delegation, OpClock, Ordering};
 pub use replica::normal::log_clock::LogTimes;
 pub use replica::normal::window::Window;

@@ -6,10 +6,13 @@ use std::time::{Duration, Instant};
 
 use electrode_vr::{ClientId, GroupReply, Loss, OpNumber, ReplicaId, RequestNumber, Wish};
 
-use super::{AGAIN, Answer, Membership, MembershipError, NO_PRIMARY, Question, proof};
+use super::{AGAIN, Answer, Membership, MembershipError, Question, proof};
 
 /// Why a group that answers doesn't serve, if no replica gives a reason.
 const NO_VIEW: &str = "no view has started; `electrode status` shows what each replica waits for. The new primary needs 0.6.0 or later";
+
+/// Why a group that answers confirms nothing.
+const NOT_SERVING: &str = "the group doesn't serve; see `electrode status`. If it waits for voters that won't return, name them with --without";
 
 impl Membership {
     /// Sends an admin request to all replicas, and returns the replies of one round.
@@ -87,7 +90,7 @@ impl Membership {
         while Instant::now() < until {
             let wish = Wish::ConfirmLoss(loss.map_or(OpNumber(0), |loss| loss.op));
             for answer in self.round_of(epoch, &wish)? {
-                reason.get_or_insert_with(|| NO_PRIMARY.to_owned());
+                reason.get_or_insert_with(|| NOT_SERVING.to_owned());
                 match answer {
                     Answer::Group(GroupReply::Loss(Some(open)))
                         if loss.is_none_or(|known| known == open) =>

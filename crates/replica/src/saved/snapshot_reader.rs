@@ -33,7 +33,8 @@ impl SnapshotReader {
         key: GroupKey,
         timeout: Duration,
     ) -> Result<SnapshotReader, SavedError> {
-        let (reader, source) = match begin_within(addresses, key, None, timeout) {
+        let super::Begun { reader, source, .. } = match begin_within(addresses, key, None, timeout)
+        {
             // The remedy that this error names is one for backups.
             Err(SavedError::NoQuorum { .. }) => {
                 Err(electrode_client::MembershipError::Silent.into())

@@ -194,8 +194,8 @@ impl fmt::Display for Health {
             let names: Vec<String> = self.awaited.iter().map(u8::to_string).collect();
             return write!(
                 f,
-                "the group can't serve: too many machines failed at once, so it waits for replica {}, which may have the last \
-                 writes. `electrode confirm-loss --without {}` gives those up, and the group goes on",
+                "the group can't serve: too many machines failed at once, so it waits for the log of replica {}, which may have the \
+                 last writes. If that log is gone, `electrode confirm-loss --without {}` gives those up, and the group goes on",
                 names.join(" and "),
                 names.join(",")
             );

@@ -42,7 +42,7 @@ const DEFERRED_BYTES: usize = 1 << 20;
 const PAUSE_NS: u64 = 5_000_000_000;
 
 /// The bound of the shipped limits on the ops that only receipts have committed. A replica in disk mode has other limits.
-const MOST_UNSYNCED_OPS: u64 = 16_384;
+pub const MOST_UNSYNCED_OPS: u64 = 16_384;
 
 /// One replica's part, in its last normal view.
 #[derive(Clone, Copy, Debug, Default, Hash)]

@@ -39,11 +39,6 @@ impl Integrity {
         self.file.lost.take().is_some()
     }
 
-    /// The replica has promised another view.
-    pub(super) fn leave_view(&mut self) {
-        self.file.leave_view();
-    }
-
     /// The driver has written the outvoted state to its file.
     pub(super) fn on_saved(&mut self) {
         self.file.on_saved();

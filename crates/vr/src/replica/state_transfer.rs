@@ -30,6 +30,7 @@ use core::hash::{Hash, Hasher};
 
 use super::fast_path::{AfterFence, Held};
 use super::log::{chain, wire_bytes};
+use super::normal::log_clock::pads_loss;
 use super::scripts::resolving::POLL;
 use super::{Arriving, Replica};
 use crate::effect::Write;
@@ -117,6 +118,8 @@ pub(super) struct Transfer {
     early: BTreeMap<u64, Vec<u8>>,
     /// A whole checkpoint, verified. The staged entries follow it.
     checkpoint: Option<Checkpoint>,
+    /// Whether the source's log lacks ops that are executed here, so that only a checkpoint can follow (rule 43).
+    replaces_state: bool,
     /// Where the log to be fetched ends.
     target: Option<LogEnd>,
     commit: OpNumber,
@@ -244,6 +247,7 @@ impl Replica<'_> {
             asked: BTreeSet::new(),
             early: BTreeMap::new(),
             checkpoint: None,
+            replaces_state: false,
             target,
             commit: OpNumber(0),
             attempts: 0,
@@ -277,10 +281,9 @@ impl Replica<'_> {
         }
         let (view, nonce, to) = (transfer.view, transfer.nonce, transfer.from);
         let after = transfer.end;
-        let has_checkpoint = transfer.checkpoint.is_some();
+        let needs_checkpoint = transfer.replaces_state && transfer.checkpoint.is_none();
         let sign = self.await_answer();
-        if self.has_executed_lost_ops() && !has_checkpoint {
-            // The group's log doesn't follow this state (rule 43).
+        if needs_checkpoint {
             let request = GetCheckpoint {
                 view,
                 nonce,
@@ -534,8 +537,13 @@ impl Replica<'_> {
         if after.digest != transfer.digest && !above {
             let (purpose, target) = (transfer.purpose, transfer.target);
             let from = if transfer.from_backup { primary } else { from };
-            self.note_lost_op(after.op);
-            return self.begin_transfer(purpose, from, view, target);
+            self.note_lost_op(after.op, entries.first().is_some_and(pads_loss));
+            self.save_lost_ops();
+            self.open_transfer(purpose, from, view, target);
+            if let Some(transfer) = &mut self.fetcher.transfer {
+                transfer.replaces_state = after.op <= self.commit;
+            }
+            return self.ask_state();
         }
         if after.digest != transfer.digest {
             return self.restart_transfer("another log than it showed before");

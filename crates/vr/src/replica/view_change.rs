@@ -216,7 +216,6 @@ impl Replica<'_> {
         self.end_reads();
         self.learned_commit = self.commit;
         self.fetcher.abandon();
-        self.integrity.leave_view();
         self.early.clear();
         let pending = core::mem::take(&mut self.primary.pending);
         self.primary = Primary::default();
@@ -470,7 +469,7 @@ impl Replica<'_> {
         if log.op < self.commit {
             // A checkpoint that was fetched in this view may be ahead of a late StartView.
             if !self.on_disk() || self.disk.entered.is_some() {
-                self.note_lost_op(self.commit);
+                self.note_lost_op(self.commit, false);
                 self.save_lost_ops();
                 return;
             }

@@ -568,15 +568,13 @@ fn rule_43_a_later_checkpoint_is_taken_only_after_the_logs_were_compared() {
         assert_eq!(backup.hear(1, offer(nonce)), [], "a duplicate");
         let effects = backup.hear(1, new_state(1, next, 2, &theirs, 4));
         let saves = |effect: &Effect| matches!(effect, Effect::SaveOutvoted(..));
-        assert!(!effects.iter().any(saves));
+        assert_eq!(effects.iter().any(saves), is_lost);
         if is_lost {
             let (last, after) = asked_state(&effects);
             assert_eq!(after, OpNumber(0));
-            let effects = backup.hear(1, new_state(1, last, 0, &theirs, 4));
-            assert!(effects.iter().any(saves) && backup.replica.has_unrecorded_loss());
-            assert_eq!(backup.replica.op(), OpNumber(3));
+            assert!(backup.replica.has_unrecorded_loss());
             backup.step(Input::OutvotedSaved);
-            backup.hear(1, new_state(1, last, 4, &theirs, 4));
+            backup.hear(1, new_state(1, last, 0, &theirs, 4));
         }
         assert_eq!(backup.replica.op(), OpNumber(4));
     }

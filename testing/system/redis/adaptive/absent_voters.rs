@@ -102,7 +102,13 @@ fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
                 group,
                 &format!("backup --replica {survivor} --output {file}"),
                 0,
-                "",
+                "warning",
+            );
+            admin(
+                group,
+                &format!("backup --output {file}.all"),
+                1,
+                "--replica I",
             );
             admin(group, "confirm-loss --without 7", 1, "no voter");
             admin(group, &format!("{command},{survivor}"), 1, "no majority");
@@ -110,7 +116,7 @@ fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
                 group,
                 &format!("confirm-loss --without {survivor} --timeout 2"),
                 1,
-                "is missing too",
+                "correct --without",
             );
 
             go_on_without(group, &absent, "may be lost");

@@ -73,8 +73,8 @@ impl Replica<'_> {
         }
         Some(match self.view_change.blocked? {
             Verdict::NeedsPermission => format!(
-                "; too many replicas crashed with unsynced writes, so the group waits for these voters: {names}. If they \
-                 won't return, `electrode confirm-loss --without {names}` gives up the last writes, and the group goes on"
+                "; too many replicas crashed with unsynced writes, so the group waits for the logs of these voters: {names}. If they \
+                 are gone or have lost their logs, `electrode confirm-loss --without {names}` gives up the last writes, and the group goes on"
             ),
             _ => format!(
                 "; too few logs are verified, so the group waits for these voters: {names}. See \"Copies of a state \
@@ -97,9 +97,11 @@ impl Replica<'_> {
             return GroupReply::Waiting(None);
         }
         let absent = self.absent_voters();
-        if let Some(voter) = absent.iter().find(|voter| !named.contains(voter)) {
+        if absent.iter().any(|voter| !named.contains(voter)) {
             return not_yet(&format!(
-                "replica {voter} is missing too: start it, or add it to --without"
+                "the voters that are missing are {}, not {}: start them, or correct --without",
+                listed(&absent),
+                listed(named)
             ));
         }
         if absent.contains(&self.members.primary(self.promised)) {

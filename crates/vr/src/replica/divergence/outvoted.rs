@@ -24,7 +24,7 @@ pub(super) struct OutvotedFile {
 
 /// Ops of this replica that its group lacks.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(in crate::replica) struct LostOps {
+pub(super) struct LostOps {
     /// The lowest op that is known to be one of them.
     op: OpNumber,
     /// Whether the group has recorded the loss itself (rule 53).
@@ -42,11 +42,6 @@ impl OutvotedFile {
     /// This replica leads. Replies to ops after the file's need another file.
     pub(super) fn served_up_to(&mut self, commit: OpNumber) {
         self.op.take_if(|op| *op < commit);
-    }
-
-    /// The next view's log may have the ops that the last one lacked.
-    pub(super) fn leave_view(&mut self) {
-        self.lost.take_if(|lost| !lost.is_given);
     }
 
     pub(super) fn on_saved(&mut self) {
@@ -69,15 +64,15 @@ impl Replica<'_> {
         !self.integrity.file.writing
     }
 
-    /// A view's log lacks this committed op.
-    pub(in crate::replica) fn note_lost_op(&mut self, op: OpNumber) -> &mut LostOps {
+    /// A view's log lacks this op. `is_recorded`: that log records the loss.
+    pub(in crate::replica) fn note_lost_op(&mut self, op: OpNumber, is_recorded: bool) {
         let lost = self.integrity.file.lost.get_or_insert(LostOps {
             op,
-            is_recorded: false,
+            is_recorded,
             is_given: false,
         });
         lost.op = lost.op.min(op);
-        lost
+        lost.is_recorded |= is_recorded;
     }
 
     /// Has the driver save state and log with the lost ops, once. Returns whether they are in a file.
@@ -115,7 +110,7 @@ impl Replica<'_> {
             start.op <= known.op && end != *known
         };
         if let Some(known) = self.disk.committed.filter(is_lost) {
-            self.note_lost_op(known.op);
+            self.note_lost_op(known.op, false);
         }
         let records = (start.op.0 + 1..).zip(entries);
         let records = records
@@ -123,7 +118,7 @@ impl Replica<'_> {
             .map(|(op, _)| OpNumber(op));
         let mut losses = earlier_loss.into_iter().chain(records);
         if let Some(op) = losses.find(|op| self.is_given_up_by_loss_at(*op)) {
-            self.note_lost_op(op).is_recorded = true;
+            self.note_lost_op(op, true);
         }
         self.save_lost_ops()
     }
@@ -149,7 +144,7 @@ impl Replica<'_> {
         self.integrity.file.lost.is_some()
     }
 
-    /// Whether it has executed such ops, so that it needs a checkpoint of the group.
+    /// Whether it has executed such ops.
     pub(in crate::replica) fn has_executed_lost_ops(&self) -> bool {
         (self.integrity.file.lost).is_some_and(|lost| lost.op <= self.commit)
     }
@@ -173,14 +168,19 @@ impl Replica<'_> {
                 "the group has lost acknowledged writes: op {op} is committed here, and missing there"
             )
         };
-        let when = if op <= self.commit && !is_recorded {
+        let commit = self.commit;
+        let when = if op > commit {
+            String::new()
+        } else if is_recorded {
+            // A start executes only the ops that the disk's checkpoint has.
             alloc::format!(
-                " when the group has passed op {}. To rejoin at once, copy that file, and start the replica with an empty \
-                 state directory",
-                self.commit
+                " when the group has passed op {commit}. If the group can't serve without this replica, restart this one"
             )
         } else {
-            String::new()
+            alloc::format!(
+                " when the group has passed op {commit}. If the group serves, you can also copy that file, and start the replica \
+                 with an empty state directory"
+            )
         };
         Some(alloc::format!(
             "{what}. This replica saves its state as outvoted-N.backup, and rejoins{when}"

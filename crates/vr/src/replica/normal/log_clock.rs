@@ -51,12 +51,18 @@ pub(in crate::replica) fn needs_disk(entry: &Entry) -> bool {
 
 /// Whether an entry is the record of a loss.
 pub(in crate::replica) fn records_loss(entry: &Entry) -> bool {
-    entry.is_clock()
-        && !entry.is_fragment()
-        && matches!(
-            postcard::from_bytes(&entry.op),
-            Ok((Setting { .. }, LossEvent::Lost))
-        )
+    matches!(loss_event(entry), Some(LossEvent::Lost))
+}
+
+/// Whether an entry is one of those without effect that follow such a record (rule 55).
+pub(in crate::replica) fn pads_loss(entry: &Entry) -> bool {
+    matches!(loss_event(entry), Some(LossEvent::Confirmed(OpNumber(0))))
+}
+
+fn loss_event(entry: &Entry) -> Option<LossEvent> {
+    let op = (entry.is_clock() && !entry.is_fragment()).then_some(&entry.op)?;
+    let (_, event): (Setting, _) = postcard::from_bytes(op).ok()?;
+    Some(event)
 }
 
 /// The body of a clock entry.
@@ -261,6 +267,12 @@ impl LogTimes {
     #[must_use]
     pub fn now(&self) -> UnixTime {
         self.0.settings.map_or(self.0.time, |it| it.wall)
+    }
+
+    /// The op that records the latest loss so far.
+    #[must_use]
+    pub fn latest_loss(&self) -> Option<OpNumber> {
+        Some(self.0.losses?.latest)
     }
 
     /// Takes the next entry, and returns its wall time.
