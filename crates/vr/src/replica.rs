@@ -148,7 +148,7 @@ pub struct Replica<'m> {
     integrity: Integrity,
     startup: Startup,
     fast: Fast,
-    /// Last normal view, promised view and commit number so far. None of them may ever fall.
+    /// Last normal view, promised view and commit number so far. None of them may fall, unless lost ops are undone (rule 43).
     floor: (View, View, OpNumber),
 }
 

@@ -486,6 +486,8 @@ rules! {
     PermissionAwaitsReturned,
     /// A view that starts without a member uses up the op numbers which that member may have executed.
     LostNumbersUsedUp,
+    /// A replica that has executed lost ops also takes a checkpoint from before them.
+    LostOpsUndone,
     /// A replica saves the ops that it holds beyond a recorded loss.
     GivenUpOpsSaved,
     /// An archive gets only ops that a quorum has synced.

@@ -36,6 +36,8 @@ pub(super) struct Disk {
     pub(super) written: OpNumber,
     /// A quorum has the ops up to here on disk, as a primary has reported or this replica has counted (rule 56).
     pub(super) quorum_synced: OpNumber,
+    /// The highest op of a checkpoint that the disk has had or was offered. A start would execute the log up to there.
+    pub(super) highest_checkpoint: OpNumber,
     /// The last view that was entered on disk.
     pub(super) entered: Option<View>,
     /// The state came from disk, and the first tick begins with it.
@@ -218,6 +220,7 @@ impl<'m> Replica<'m> {
         self.disk = Disk {
             durable: op,
             written: op,
+            highest_checkpoint: commit,
             entered: joins.then_some(last_normal),
             resuming: true,
             is_unverified,
@@ -300,6 +303,12 @@ impl<'m> Replica<'m> {
             return self.enter_view_change(view.next());
         }
         self.follow(view);
+    }
+
+    /// The op back to which this replica can undo ops that its group has lost (rule 43).
+    #[must_use]
+    pub fn highest_checkpoint(&self) -> OpNumber {
+        self.disk.highest_checkpoint
     }
 
     pub(super) fn on_disk(&self) -> bool {
@@ -408,6 +417,7 @@ impl<'m> Replica<'m> {
             self.keep_checkpoint();
         }
         if let Some(checkpoint) = self.checkpoints.latest() {
+            self.disk.highest_checkpoint = self.disk.highest_checkpoint.max(checkpoint.op);
             let write = write(checkpoint.stored());
             self.out.write(write);
         }

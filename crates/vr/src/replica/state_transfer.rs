@@ -287,7 +287,7 @@ impl Replica<'_> {
             let request = GetCheckpoint {
                 view,
                 nonce,
-                op: self.commit.next(),
+                op: self.lowest_useful_checkpoint(),
                 offset: 0,
                 sign,
             };
@@ -302,6 +302,17 @@ impl Replica<'_> {
                 sign,
             },
         );
+    }
+
+    /// The lowest op of a checkpoint that can replace this state. Executed ops are undone only if the group has lost them,
+    /// and only back to the disk's highest checkpoint, since a start takes that one.
+    fn lowest_useful_checkpoint(&self) -> OpNumber {
+        let transfer = self.fetcher.transfer.as_ref();
+        if transfer.is_some_and(|transfer| transfer.replaces_state) && kept(Rule::LostOpsUndone) {
+            self.disk.highest_checkpoint
+        } else {
+            self.commit.next()
+        }
     }
 
     /// Asks for the next chunk of the checkpoint, unless that was done; and if chunks have a known
@@ -636,7 +647,7 @@ impl Replica<'_> {
             offset,
             bytes,
         } = chunk;
-        let useless = op <= self.commit || op.0 >= OpNumber::LIMIT;
+        let useless = op < self.lowest_useful_checkpoint() || op.0 >= OpNumber::LIMIT;
         if !self.fetcher.expects(from, view, nonce) || useless || bytes.is_empty() {
             return self.ignore_checkpoint_chunk();
         }
@@ -826,7 +837,9 @@ impl Replica<'_> {
                 self.fetcher.transfer = Some(transfer);
                 return self.restart_transfer(&unfit(&error));
             }
-            self.write_checkpoint(Write::Installed);
+            if self.commit > OpNumber(0) {
+                self.write_checkpoint(Write::Installed);
+            }
         } else {
             assert!(
                 transfer.base >= self.commit,
@@ -842,6 +855,8 @@ impl Replica<'_> {
         }
         self.learned_commit = self.learned_commit.max(transfer.commit);
         match transfer.purpose {
+            // The votes' commit number counts this replica's lost ops.
+            Purpose::Lead { .. } if transfer.replaces_state => self.lead(self.commit),
             Purpose::Lead { commit } => self.lead(commit),
             Purpose::Follow => self.follow(transfer.view),
             Purpose::Recover => self.recovered(transfer.view),

@@ -12,7 +12,7 @@ use crate::Programs;
 use crate::checks::adaptive::CUT;
 use crate::checks::{Rule, Violation};
 use crate::disk::Disk;
-use crate::plan::MS;
+use crate::plan::{MS, US};
 use crate::process::Process;
 use crate::random::Random;
 use crate::world::World;
@@ -54,6 +54,8 @@ enum Course {
     Race,
     /// The old primary is back, complete, just before the permission.
     EarlyReturn,
+    /// A bare majority loses another voter as its view starts, and needs the old primary, which has kept running.
+    Needed,
     /// One of a bare majority has an unverified log.
     Unverified,
     /// After a late return the same machines fail again, and the old permission is replayed.
@@ -64,7 +66,7 @@ const COURSES: [Course; 7] = [
     Course::LateReturn,
     Course::Race,
     Course::EarlyReturn,
-    Course::LateReturn,
+    Course::Needed,
     Course::Unverified,
     Course::Replay,
     Course::LateReturn,
@@ -195,6 +197,41 @@ impl Outage {
             .ok_or_else(|| broken(PERMITTED, world.describe()))
     }
 
+    /// Permits the view, and lets a backup fail before it acknowledges that. The absent voters have to take its place.
+    fn replace_survivor(&self, world: &mut World, view: View) -> Result<(), Violation> {
+        for step in 0..50_000 {
+            if logged_loss(world).is_some() {
+                break;
+            }
+            if step % 100 == 0 {
+                self.permit(world, Some(view));
+            }
+            run_past_loss(world, 100 * US)?;
+        }
+        let is_backup = |node: &usize| {
+            world
+                .process(*node)
+                .is_some_and(|up| up.core().logged_loss().is_none())
+        };
+        if let Some(backup) = self.present(world).into_iter().find(is_backup) {
+            world.crash(backup, None);
+        }
+        world.join_network();
+        // Rule 55 lets the group wait for another voter if a disk's checkpoint is beyond the new log's commit number.
+        let commit = cores(world)
+            .filter(|core| core.logged_loss().is_some())
+            .map(Replica::commit)
+            .min();
+        if cores(world).any(|core| Some(core.highest_checkpoint()) > commit) {
+            return Ok(());
+        }
+        let has_loss = |world: &mut World| cores(world).all(|core| core.loss().is_some());
+        let goes_on = run_until(world, 8000 * MS, has_loss)?;
+        goes_on
+            .then_some(())
+            .ok_or_else(|| broken(PROGRESS, world.describe()))
+    }
+
     /// Sends this permission for a while, which must start no view with a loss.
     fn permit_in_vain(&self, world: &mut World, view: Option<View>) -> Result<(), Violation> {
         let before = logged_loss(world);
@@ -264,6 +301,7 @@ fn live(world: &mut World, course: Course, random: &mut Random) -> Result<(), Vi
             run_past_loss(world, 10 * MS)?;
             outage.permit_in_vain(world, Some(view))?;
         }
+        Course::Needed => outage.replace_survivor(world, view)?,
         Course::Race => {
             let lead = random.below(4 * MS);
             outage.permit(world, Some(view));
@@ -307,6 +345,12 @@ fn live(world: &mut World, course: Course, random: &mut Random) -> Result<(), Vi
             return Err(broken(ONLY_UNSYNCED, text));
         }
     }
+    // Their disks must not bring the lost ops back.
+    outage
+        .absent
+        .iter()
+        .for_each(|node| world.power_off(*node, MS));
+    converge(world)?;
     if course == Course::Replay {
         world.give_clients(1_000_000);
         run_past_loss(world, 600 * MS)?;
@@ -332,6 +376,7 @@ fn outage(world: &World, course: Course, random: &mut Random) -> Outage {
     let any_count = 1 + random.index(most);
     let (first, count, fate) = match course {
         Course::EarlyReturn => (leader, any_count, Fate::Killed),
+        Course::Needed => (leader, most, Fate::CutOff),
         Course::Unverified => (any_first, most, Fate::PoweredOff),
         Course::Replay => (any_first, any_count, Fate::PoweredOff),
         Course::LateReturn | Course::Race => (any_first, any_count, any_fate),
@@ -352,6 +397,10 @@ pub fn run_absent_voters(seed: u64, programs: &Rc<Programs>) -> Result<Report, F
     (plan.archives, plan.explicit_bootstrap) = (true, false);
     plan.limits.undurable_ops = random.pick(&[256, 1024]);
     let course = COURSES[seed as usize % COURSES.len()];
+    if course == Course::Needed {
+        // The old primary's last checkpoint must not be ahead of the others' state.
+        plan.limits.checkpoint_ops = 1000;
+    }
     guarded_by(&plan, programs, false, &mut None, |world| {
         live(world, course, &mut random).map(|()| report(world))
     })

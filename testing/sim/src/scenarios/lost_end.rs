@@ -85,10 +85,10 @@ fn a_replica_that_returns_to_a_group_without_its_committed_ops_saves_them() {
             world.checks.saved,
             world.describe()
         );
-        // If it has executed them, it rejoins when the group has passed them.
+        // If its checkpoint has them, it rejoins when the group has passed that.
         let state = world.describe();
         assert!(
-            world.works() || state.contains("when the group has passed"),
+            world.works() || state.contains("commit number is at least"),
             "{state}"
         );
         assert!(world.is_normal(1) && world.is_normal(2), "{state}");

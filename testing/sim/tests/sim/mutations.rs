@@ -173,6 +173,7 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::PermissionNamesView
             | Rule::PermissionAwaitsReturned
             | Rule::LostNumbersUsedUp
+            | Rule::LostOpsUndone
             | Rule::GivenUpOpsSaved
             | Rule::ArchivedWhenSynced,
         ) => electrode_sim::run_absent_voters(seed, programs).err(),

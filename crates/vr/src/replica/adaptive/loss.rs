@@ -61,8 +61,8 @@ impl Replica<'_> {
         let entry = self.loss_entry(LossEvent::Lost);
         self.log.append(entry);
         if witnesses == Witnesses::SomeMembers && kept(Rule::LostNumbersUsedUp) {
-            // A commit number never falls, and a disk keeps its highest checkpoint. So a member that has executed lost
-            // ops can take only a checkpoint of a later op. Confirming op 0 has no effect in any release.
+            // A disk keeps its highest checkpoint. So a member whose checkpoint has lost ops can take only one of a
+            // later op. Confirming op 0 has no effect in any release.
             let padding = self.loss_entry(LossEvent::Confirmed(OpNumber(0)));
             for _ in 0..self.most_unsynced_ops() {
                 self.log.append(padding.clone());

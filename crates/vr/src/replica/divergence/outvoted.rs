@@ -168,19 +168,11 @@ impl Replica<'_> {
                 "the group has lost acknowledged writes: op {op} is committed here, and missing there"
             )
         };
-        let commit = self.commit;
-        let when = if op > commit {
-            String::new()
-        } else if is_recorded {
-            // A start executes only the ops that the disk's checkpoint has.
-            alloc::format!(
-                " when the group has passed op {commit}. If the group can't serve without this replica, restart this one"
-            )
+        let checkpoint = self.disk.highest_checkpoint;
+        let when = if op <= self.commit {
+            alloc::format!(" when the group's commit number is at least {checkpoint}")
         } else {
-            alloc::format!(
-                " when the group has passed op {commit}. If the group serves, you can also copy that file, and start the replica \
-                 with an empty state directory"
-            )
+            String::new()
         };
         Some(alloc::format!(
             "{what}. This replica saves its state as outvoted-N.backup, and rejoins{when}"

@@ -228,14 +228,14 @@ impl Replica<'_> {
         }
     }
 
-    /// Replaces state, table and log by a checkpoint of a later op. On an error nothing has
-    /// changed.
+    /// Replaces state, table and log by a checkpoint: of a later op, unless the group has lost ops that are executed here.
+    /// On an error nothing has changed.
     pub(in crate::replica) fn restore_checkpoint(
         &mut self,
         checkpoint: Checkpoint,
     ) -> Result<(), RestoreError> {
         assert!(
-            checkpoint.op > self.commit,
+            checkpoint.op > self.commit || self.has_executed_lost_ops(),
             "a checkpoint must not undo what was executed"
         );
         if self.is_outvoted() {
@@ -248,6 +248,10 @@ impl Replica<'_> {
         self.integrity.on_state_replaced();
         self.log = Log::starting_after(checkpoint.op, checkpoint.log_digest);
         self.disk.restarted_after(checkpoint.op);
+        if checkpoint.op < self.commit {
+            self.learned_commit = checkpoint.op;
+            self.floor.2 = checkpoint.op;
+        }
         self.commit = checkpoint.op;
         self.learned_commit = self.learned_commit.max(checkpoint.op);
         self.aging.state_bytes = checkpoint.length();

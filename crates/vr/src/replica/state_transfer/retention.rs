@@ -82,16 +82,25 @@ impl Replica<'_> {
 
     /// A checkpoint at the commit number, for a disk that needs the room of its log. `None`: not now.
     #[must_use]
-    pub fn checkpoint_for_disk(&self) -> Option<StoredCheckpoint> {
+    pub fn checkpoint_for_disk(&mut self) -> Option<StoredCheckpoint> {
         let is_settled = self.status == Status::Normal && self.successor.is_none();
-        (self.on_disk() && is_settled && self.commit > OpNumber(0))
-            .then(|| self.checkpoint_of_now().stored())
+        if self.on_disk() && is_settled {
+            self.offer_checkpoint()
+        } else {
+            None
+        }
+    }
+
+    /// A checkpoint at the commit number that the disk may take; `None` if nothing is committed.
+    fn offer_checkpoint(&mut self) -> Option<StoredCheckpoint> {
+        self.disk.highest_checkpoint = self.commit;
+        (self.commit > OpNumber(0)).then(|| self.checkpoint_of_now().stored())
     }
 
     /// All that a disk needs whose files have vanished: a checkpoint, unless nothing is committed, and the
     /// [`Write::Enter`] of the log after it. `None` without a state, and between two epochs.
     #[must_use]
-    pub fn log_for_disk(&self) -> Option<(Option<StoredCheckpoint>, Write)> {
+    pub fn log_for_disk(&mut self) -> Option<(Option<StoredCheckpoint>, Write)> {
         if !self.has_state() || self.successor.is_some() {
             return None;
         }
@@ -103,8 +112,7 @@ impl Replica<'_> {
             entries: self.log.after(self.commit),
             digest: self.log.digest(),
         };
-        let checkpoint = (self.commit > OpNumber(0)).then(|| self.checkpoint_of_now().stored());
-        Some((checkpoint, log))
+        Some((self.offer_checkpoint(), log))
     }
 
     /// The op after which the primary may have to send a Prepare again. A Prepare of a later view has one op, or no
