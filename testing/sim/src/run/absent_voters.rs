@@ -396,6 +396,10 @@ pub fn run_absent_voters(seed: u64, programs: &Rc<Programs>) -> Result<Report, F
     // A replica with an empty disk must not begin another group.
     (plan.archives, plan.explicit_bootstrap) = (true, false);
     plan.limits.undurable_ops = random.pick(&[256, 1024]);
+    if cfg!(electrode_mutations) {
+        // That build has too few quorum slots for the padding's Prepares.
+        plan.programs.fill(Default::default());
+    }
     let course = COURSES[seed as usize % COURSES.len()];
     if course == Course::Needed {
         // The old primary's last checkpoint must not be ahead of the others' state.
