@@ -9,6 +9,7 @@ mod calls;
 mod control;
 mod derive;
 mod expression;
+mod groups;
 mod item;
 mod iterators;
 mod log;
@@ -19,6 +20,8 @@ mod translator;
 mod variants;
 
 use proc_macro::TokenStream;
+
+use groups::parenthesized;
 
 /// Makes a function an eBPF program for a hook: `#[program(Xdp)]`, `#[program(Kprobe("vfs_read"))]`.
 ///
@@ -33,34 +36,40 @@ use proc_macro::TokenStream;
 /// | `target = &target` | the kernel to build for, instead of `Target::common()` |
 #[proc_macro_attribute]
 pub fn program(options: TokenStream, function: TokenStream) -> TokenStream {
-    finish(item::program(options.into(), function.into()))
+    finish(item::program(
+        parenthesized(options),
+        parenthesized(function),
+    ))
 }
 
 /// Makes a function or an inherent method callable from programs, and from there only. Each call is
 /// inlined.
 #[proc_macro_attribute]
 pub fn function(options: TokenStream, function: TokenStream) -> TokenStream {
-    finish(item::function(options.into(), function.into()))
+    finish(item::function(
+        parenthesized(options),
+        parenthesized(function),
+    ))
 }
 
 /// Lets programs, maps and user space share a `#[repr(C)]` struct.
 #[proc_macro_derive(Data)]
 pub fn data(item: TokenStream) -> TokenStream {
-    finish(derive::data(item.into()))
+    finish(derive::data(parenthesized(item)))
 }
 
 /// Lets programs use a struct or an enum of their own, whose fields may be references, `bool`s, tuples and options. Like a
 /// tuple it lies in registers, so no map can hold it. It can't implement `Drop`.
 #[proc_macro_derive(Typed)]
 pub fn typed(item: TokenStream) -> TokenStream {
-    finish(variants::typed(item.into()))
+    finish(variants::typed(parenthesized(item)))
 }
 
 /// Implements `PartialEq` field by field, and lets programs use `==`. It replaces `#[derive(PartialEq)]`, which a
 /// program can't tell from a comparison of your own.
 #[proc_macro_derive(Equal)]
 pub fn equal(item: TokenStream) -> TokenStream {
-    finish(variants::equal(item.into()))
+    finish(variants::equal(parenthesized(item)))
 }
 
 /// Declares the fields that programs read of the kernel's struct of the same name.
@@ -69,7 +78,7 @@ pub fn equal(item: TokenStream) -> TokenStream {
 /// name is empty for an anonymous enum. `bpf-asm btf` prints both.
 #[proc_macro_derive(Kernel, attributes(kernel))]
 pub fn kernel(item: TokenStream) -> TokenStream {
-    finish(derive::kernel(item.into()))
+    finish(derive::kernel(parenthesized(item)))
 }
 
 fn finish(result: syn::Result<proc_macro2::TokenStream>) -> TokenStream {
