@@ -44,10 +44,11 @@
 pub use bpf_asm_macros::{Data, Equal, Kernel, Typed, function, program};
 
 pub use crate::builder::lang::actions::{
-    BPF_F_MARK_MANGLED_0, BPF_F_PSEUDO_HDR, csum_diff, csum_fold, read_kernel_slice,
-    read_user_slice, redirect, redirect_neigh, redirect_peer, send_signal,
+    BPF_F_MARK_MANGLED_0, BPF_F_PSEUDO_HDR, read_kernel_slice, read_user_slice, redirect,
+    redirect_neigh, redirect_peer, send_signal,
 };
 pub use crate::builder::lang::callee::{Bpf, Code};
+pub use crate::builder::lang::checksums::{csum_diff, csum_fold};
 pub use crate::builder::lang::flow::{black_box, cold_path, exit, reserve_stack};
 pub use crate::builder::lang::globals::Global;
 pub use crate::builder::lang::helpers::{

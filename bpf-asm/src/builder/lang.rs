@@ -8,6 +8,7 @@ mod accesses;
 pub(crate) mod actions;
 pub(crate) mod bridge;
 pub(crate) mod callee;
+pub(crate) mod checksums;
 mod chunks;
 mod copies;
 mod enums;

@@ -66,6 +66,44 @@ fn helpers_take_slices_of_any_length() {
 }
 
 #[test]
+fn a_checksum_takes_bytes_of_any_length() {
+    const BYTES: Array<[u8; 1100]> = Array::new("bytes", 1);
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let bytes = BYTES.get_mut(0)?;
+        *bytes = *ctx.packet(0)?;
+        let [old, new] = *ctx.packet::<[u16; 2]>(0)?;
+        csum_diff(&bytes[2..][..old.into()], &bytes[..new.into()], 7) % 0xffff
+    }
+    let lengths = [0u16, 1, 2, 3, 4, 511, 512, 513, 518, 1027, 1098];
+    let pairs = lengths
+        .into_iter()
+        .flat_map(|old| lengths.map(|new| [old, new]));
+    let content = (4..1100u32).map(|at| (at * at / 3) as u8);
+    let packet =
+        |pair: [u16; 2]| Vec::from_iter(pair.to_bytes().into_iter().chain(content.clone()));
+    let packets: Vec<_> = pairs.clone().map(packet).collect();
+    let outcomes = run(
+        it().unwrap(),
+        &Vec::from_iter(packets.iter().map(Vec::as_slice)),
+    );
+    let sum = |bytes: &[u8]| -> i64 {
+        let weighted = bytes.iter().zip([1, 256].into_iter().cycle());
+        weighted
+            .map(|(byte, weight)| i64::from(*byte) * weight)
+            .sum()
+    };
+    for ([old, new], (verdict, packet)) in pairs.zip(outcomes) {
+        let expected = 7 - sum(&packet[2..][..old.into()]) + sum(&packet[..new.into()]);
+        assert_eq!(
+            i64::from(verdict),
+            expected.rem_euclid(0xffff),
+            "{old}, {new}"
+        );
+    }
+}
+
+#[test]
 fn a_tail_call_and_a_redirect_fall_back_without_a_target() {
     const NEXT: ProgArray = ProgArray::new("next", 1);
     const PORTS: DevMap = DevMap::new("ports", 1);

@@ -1,10 +1,9 @@
 //! Helpers for checksums, redirects, slices and call stacks. One that gives a `bool` gives false if it fails.
 
-use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, native};
 use super::hooks::Ctx;
 use super::invocations::Gives::{Integer, Natural, Success, SuccessUnlessEmpty};
-use super::invocations::Pass::{AnyInput, Constant, Context, Input, Number, Output};
+use super::invocations::Pass::{Constant, Context, Input, Number, Output};
 use super::invocations::helpers;
 use super::types::{Be16, Data, Typed};
 use crate::builder::{Kind, SockOps, Tc, Xdp};
@@ -26,10 +25,6 @@ helpers! {
     /// At TC: the verdict that sends the packet out of an interface, to the neighbour from the routing table.
     fn redirect_neigh[] use[](interface: u32) -> u32
         = helper::REDIRECT_NEIGH, [Number(interface), Constant(0), Constant(0), Constant(0)] => Integer(u32::TY);
-    /// Takes the bytes `from` out of a ones' complement sum, and adds the bytes `to`. Both lengths have to be multiples
-    /// of 4, and at most 512 together. [`csum_fold`] makes a checksum of the result.
-    fn csum_diff[] use[](from: &[u8], to: &[u8], sum: u32) -> u32
-        = helper::CSUM_DIFF, [AnyInput(from), AnyInput(to), Number(sum)] => Integer(u32::TY);
     /// Fills a slice from the kernel's memory. Gives false, and zeros, if that can't be read.
     fn read_kernel_slice[] use[](into: &mut [u8], address: u64) -> bool
         = helper::PROBE_READ_KERNEL, [Output(into), Number(address)] => Success;
@@ -46,15 +41,6 @@ pub fn read_user_slice(_into: &mut [u8], _address: u64) -> Bpf<bool, impl Code +
             helper::PROBE_READ_USER
         };
         writer.invoke(number, &[Output(into), Number(address)], Success)
-    })
-}
-
-/// The Internet checksum for a sum of [`csum_diff`]. Store it in a `u16` field, without a byte swap.
-pub fn csum_fold(_sum: u32) -> Bpf<u16, impl Code> {
-    native!(|writer, sum| {
-        let sum = u32::lower(writer, sum);
-        let half = (sum & 0xffffu32) + (sum >> 16u32);
-        Lift::<u16>::lift((!(half + (half >> 16u32))).cast::<u16>(), writer)
     })
 }
 
@@ -105,7 +91,7 @@ impl Ctx<Tc> {
         fn store_slice[] use[]([&mut self] as _, offset: u32, from: &[u8]) -> bool
             = helper::SKB_STORE_BYTES, [Context, Number(offset), Input(from), Constant(0)] => SuccessUnlessEmpty;
         /// Corrects the IP checksum at an offset, after a field of `size` 2 or 4 has changed. Both numbers are in network
-        /// byte order. With a `size` of 0, `from` is 0 and `to` is a result of [`csum_diff`].
+        /// byte order. With a `size` of 0, `from` is 0 and `to` is a result of [`csum_diff`](crate::lang::csum_diff).
         fn l3_csum_replace[] use[]([&mut self] as _, offset: usize, from: u64, to: u64, size: u64) -> bool
             = helper::L3_CSUM_REPLACE, [Context, Number(offset), Number(from), Number(to), Number(size)] => Success;
         /// The same for TCP and UDP, also with checksum offload. `flags` is the size, with [`BPF_F_PSEUDO_HDR`] and

@@ -30,6 +30,7 @@ pub(super) enum Pass<'v> {
 #[derive(Clone, Copy)]
 pub(super) enum Gives {
     Nothing,
+    /// Only for a call that can't fail, or whose failure is a verdict or a status of this type.
     Integer(Ty),
     /// `false` for an error.
     Success,

@@ -211,7 +211,7 @@ impl Writer<'_> {
         Some(self.int(value)?.operand)
     }
 
-    fn remaining(&mut self, count: Operand, skipped: Operand) -> Option<Operand> {
+    pub(super) fn remaining(&mut self, count: Operand, skipped: Operand) -> Option<Operand> {
         let least = if let Operand::Const(known) = skipped {
             known
         } else {
