@@ -7,6 +7,7 @@
 //! | `$x`, `$o` | an expression of `$T` or `Option<$T>`, which may panic or change `p` |
 //! | `$n`, `$c`, `$i` | a `u64`, a `bool`, and an index 0 or 1, which depend on the input |
 //! | `$k` | a literal from 1 to 8 |
+//! | `$e`, `$p` | a constant `usize` and a pattern, with operators; the macro that defines the function passes them |
 //! | `$(a ~ b)$` | `a` or `b` |
 
 use crate::{Generator, Ty, Variable};
@@ -24,7 +25,21 @@ fn forms(file: &str) -> Vec<(&str, &str)> {
         .collect()
 }
 
+/// A function of forms.
+pub(crate) struct Function {
+    /// A `macro_rules!` that defines it, and the call of that macro.
+    pub(crate) source: String,
+    /// What Rust makes of that call.
+    pub(crate) expanded: String,
+}
+
 impl Generator {
+    /// Adds an argument to the macro around the function, and returns its name.
+    fn argument(&mut self, fragment: &'static str, text: String) -> String {
+        self.arguments.push((fragment, text));
+        format!("$argument{}_", self.arguments.len())
+    }
+
     fn fill(&mut self, mut form: &str) -> String {
         let (int, mut text) = (self.fixed_int(), String::new());
         let mut shift = self.below(57);
@@ -42,6 +57,15 @@ impl Generator {
                 "c" => format!("({number} & 1 == 0)"),
                 "i" => format!("({number} as usize & 1)"),
                 "k" => (1 + self.below(8)).to_string(),
+                "e" => {
+                    let operator = self.pick(&["+", "|", "^", "<<"]);
+                    let (left, right) = (1 + self.below(8), 1 + self.below(3));
+                    self.argument("expr", format!("{left}usize {operator} {right}"))
+                }
+                "p" => {
+                    let pattern = format!("{} | 3", self.below(3));
+                    self.argument("pat", pattern)
+                }
                 "(" => {
                     let (choices, rest) = form.split_once(")$").expect("a choice ends");
                     form = rest;
@@ -57,7 +81,7 @@ impl Generator {
 }
 
 /// A seed's function. One that can't panic has only forms of memory.
-pub(crate) fn function(seed: u64, may_panic: bool) -> String {
+pub(crate) fn function(seed: u64, may_panic: bool) -> Function {
     let variables = [
         ("v0", Ty::Int("u64"), true),
         ("p.record", Ty::Record, true),
@@ -94,8 +118,23 @@ pub(crate) fn function(seed: u64, may_panic: bool) -> String {
             generator.fill(form)
         )
     });
-    format!(
+    let body = format!(
         "#[function]\npub fn forms(p: &mut Block, q: &mut Long, r: &Block, mut h: u64, mut v0: u64) -> u64 {{\n{}h ^ v0\n}}\n",
         statements.collect::<String>()
-    )
+    );
+    let mut expanded = body.clone();
+    let mut parameters = String::new();
+    let mut arguments = String::new();
+    for (number, (fragment, text)) in (1..).zip(&generator.arguments) {
+        let name = format!("$argument{number}_");
+        expanded = expanded.replace(&name, &format!("({text})"));
+        parameters += &format!("{name}:{fragment},");
+        arguments += &format!("{text},");
+    }
+    Function {
+        source: format!(
+            "macro_rules! define {{ ({parameters}) => {{\n{body}}} }}\ndefine!({arguments});\n"
+        ),
+        expanded,
+    }
 }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 /// Some runs of these end in a panic, which few seeds have.
-const SEEDS: &str = "32..82";
+const SEEDS: &str = "32..84";
 /// The functions of one seed. Each may call the earlier ones, and the last calls those that no other has called.
 const FUNCTIONS: usize = 3;
 const INTEGERS: [&str; 10] = [
@@ -62,6 +62,8 @@ struct Generator {
     /// The calls that the current function may still make.
     calls: usize,
     is_called: [bool; FUNCTIONS - 1],
+    /// The fragment specifiers and the texts of what a macro passes into the function.
+    arguments: Vec<(&'static str, String)>,
 }
 
 impl Generator {
@@ -181,7 +183,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for seed in from.parse::<u64>()?..to.parse()? {
         let text = functions(seed);
         let may_panic = seed.is_multiple_of(2);
-        let forms = forms::function(seed, may_panic);
+        let forms::Function {
+            source: forms,
+            expanded,
+        } = forms::function(seed, may_panic);
         let lines = text
             .lines()
             .chain(forms.lines())
@@ -202,7 +207,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         writeln!(
             form_cases,
             "crate::memory::Case {{ seed: {seed}, may_panic: {may_panic}, native: native_{seed}::forms, \
-             build: crate::memory::build::<bpf_{seed}::Seed>, text: {forms:?} }},"
+             build: crate::memory::build::<bpf_{seed}::Seed>, text: {expanded:?} }},"
         )?;
     }
     writeln!(

@@ -251,6 +251,21 @@ pub(crate) mod native {
         Some((Box::leak(Box::new(T::read_from(head))), rest))
     }
 
+    pub fn bytes_of<T: Data>(data: &T) -> &[u8] {
+        data.to_bytes().leak()
+    }
+
+    /// RFC 1071's sum. Kernels fold it differently, so only its remainder by 0xffff counts.
+    pub fn csum_diff(from: &[u8], to: &[u8], sum: u32) -> u32 {
+        let total = |bytes: &[u8]| {
+            let weighted = bytes.iter().zip([1, 256].into_iter().cycle());
+            weighted
+                .map(|(byte, weight)| i64::from(*byte) * weight)
+                .sum::<i64>()
+        };
+        (i64::from(sum) - total(from) + total(to)).rem_euclid(0xffff) as u32
+    }
+
     pub fn atomic_fetch_add<T: Int>(to: &mut T, amount: T) -> T {
         std::mem::replace(to, *to + amount)
     }

@@ -63,6 +63,7 @@ const VARIETIES: &[&str] = &[
     "kept range",
     "string as a value",
     "own macro",
+    "macro arguments",
     "const fn",
     "other adapter",
     "converted error",
@@ -71,7 +72,7 @@ const VARIETIES: &[&str] = &[
     "own method with a built-in name",
 ];
 
-/// Only a `macro_rules!` makes a group, and `tests/lang/meaning.rs` of `bpf-asm` tests one. `builder!`
+/// Only a `macro_rules!` makes a group, so it is the form "macro arguments". `builder!`
 /// has no native counterpart, and its own random tests. `tests/lang/log.rs` compares logs with `format!`.
 const WITHOUT_NATIVE_TEXT: &[&str] = &[
     "Expr::Group",

@@ -46,7 +46,7 @@ const LAYOUTS: [Layout; 9] = [
 ];
 const ROTATED: usize = 5;
 /// The default seeds that repeat the forms of memory. They take one layout each, to save time.
-const SECOND_ROUND: std::ops::Range<u64> = 60..82;
+const SECOND_ROUND: std::ops::Range<u64> = 60..84;
 /// The inputs for each program.
 const RUNS: u64 = 12;
 /// Where `r` lies in the memory of the kernel and of the process.
