@@ -90,6 +90,7 @@ impl Translator {
             internal(span),
             invocation.path.to_token_stream().to_string(),
         );
+        self.item(quote!(#internal::Item::Log));
         let item = self.item(quote!(#internal::message(#level, ::core::module_path!(), #pieces)));
         both(
             quote_spanned!(generated(span)=> ({ #(let _ = &#context;)* let _ = (#(#internal::printable(&(#shadows)),)*); })),

@@ -115,3 +115,31 @@ fn the_logger_gets_the_enabled_levels_with_their_place() {
     LogReader::open(&harness).unwrap().flush().unwrap();
     assert_eq!(*LINES.0.lock().unwrap(), [11]);
 }
+
+#[test]
+fn a_log_whose_messages_have_all_vanished_is_empty() {
+    #[function]
+    fn report(ctx: &Ctx<Xdp>) {
+        debug!("{} bytes", ctx.packet_len());
+    }
+    #[program(Xdp)]
+    fn it(ctx: &Ctx<Xdp>, verbose: bool) -> u32 {
+        if verbose {
+            report(ctx);
+        }
+        XDP_PASS
+    }
+    for verbose in [true, false] {
+        let has_message = |mut log: LogReader| log.receive().unwrap().is_some();
+        let harness = Harness::new([it(verbose).unwrap()]).unwrap();
+        harness.xdp("it", packet()).unwrap();
+        assert_eq!(has_message(LogReader::open(&harness).unwrap()), verbose);
+        if electrode_testkit::require_root() {
+            let mut ebpf = crate::hooks::load::load(&it(verbose).unwrap()).unwrap();
+            super::in_kernel(&mut ebpf, "it", &packet());
+            let log = LogReader::open(&ebpf).unwrap();
+            assert!(log.descriptor().is_some());
+            assert_eq!(has_message(log), verbose);
+        }
+    }
+}

@@ -59,6 +59,8 @@ pub enum Item<'a> {
     Ty(Ty),
     Value(Value),
     Callee(Callee<'a>),
+    /// The mark of a function that has a log message.
+    Log,
 }
 
 /// A function in Rust.
@@ -66,6 +68,16 @@ pub struct Written<'a> {
     pub(super) tree: Tree,
     pub(super) items: Vec<Item<'a>>,
     pub(super) lines: Vec<At>,
+}
+
+impl Written<'_> {
+    /// Whether it or a function that it calls has a log message, also in a branch that vanishes.
+    pub(super) fn logs(&self) -> bool {
+        self.items.iter().any(|item| match item {
+            Item::Callee(Callee::Written(_, callee)) => callee.logs(),
+            other => matches!(other, Item::Log),
+        })
+    }
 }
 
 /// The items of a function so far. With a destructor, rustc would compile a path for unwinding after each of them.

@@ -97,7 +97,7 @@ pub fn build<K: Kind, R: Verdict<K>>(
             }
         });
         if !std::mem::take(&mut learned.needs_another_pass) {
-            return program;
+            return program.map(|program| super::log::with_ring(program, written, target));
         }
     }
 }

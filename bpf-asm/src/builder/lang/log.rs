@@ -4,7 +4,7 @@
 //! length, its room, and 0. The first field is a text with zeros between the level, the module, the file,
 //! the line, and the format's texts and hints. The values follow.
 
-use super::callee::{Callee, Item};
+use super::callee::{Callee, Item, Written};
 use super::maps::Events;
 use super::tree::Method;
 use super::types::{Be16, Be32, Be64, Typed};
@@ -12,6 +12,8 @@ use super::value::{Chunk, Form, IntTy, Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
 use crate::builder::ir::Operand;
 use crate::helper;
+use crate::program::Program;
+use crate::target::Target;
 
 pub(super) const LOG: Events<u8> = Events::new("bpf_asm_log", 1 << 18);
 
@@ -46,6 +48,16 @@ pub fn message(level: &'static str, module: &'static str, format: &'static str) 
     Item::Callee(Callee::native(move |writer, values| {
         writer.log([level, module, format], values)
     }))
+}
+
+/// Keeps the ring of a program whose messages have all vanished, so that its loader needn't know that.
+pub(super) fn with_ring(mut program: Program, written: &Written<'_>, target: &Target) -> Program {
+    let ring = LOG.definition();
+    let is_missing = program.maps.iter().all(|map| map.name != ring.name);
+    if is_missing && written.logs() && target.has_map(ring.map_type) != Some(false) {
+        program.maps.push(ring);
+    }
+    program
 }
 
 impl Writer<'_> {

@@ -30,7 +30,7 @@ impl LogReader {
     /// Opens the log of loaded programs.
     ///
     /// # Errors
-    /// None of them logs.
+    /// None of them has a message, not even in a branch that vanished.
     pub fn open(maps: &impl Maps) -> Result<LogReader, AccessError> {
         LOG.open(maps).map(LogReader)
     }
