@@ -119,7 +119,7 @@ impl<T: Data> Lower for &T {
     type Handle<'f> = Ptr<'f, T>;
 
     fn lower<'f>(writer: &mut Writer<'f>, value: &Value) -> Ptr<'f, T> {
-        let memory = writer.readable(value, Writer::buffer);
+        let memory = writer.own_memory(value, Writer::buffer);
         writer.pointer(memory)
     }
 }
@@ -151,6 +151,16 @@ impl<'f> Writer<'f> {
         reference: &Value,
         buffer: impl FnOnce(&Self, Ty) -> Memory,
     ) -> Option<Memory> {
+        let memory = self.own_memory(reference, buffer)?;
+        self.check_timer(memory).map(|()| memory)
+    }
+
+    /// The same for code that may use only some of its bytes.
+    pub(super) fn own_memory(
+        &mut self,
+        reference: &Value,
+        buffer: impl FnOnce(&Self, Ty) -> Memory,
+    ) -> Option<Memory> {
         let place = match self.referent(Place::Fixed(reference.clone()))? {
             place @ Place::Memory(memory) if memory.kinds.is_own() => place,
             place => Place::Fixed(self.read(&place)?),
@@ -168,7 +178,7 @@ impl<'f> Writer<'f> {
         let buffer = |writer: &Self, ty| writer.call_buffer(ty, is_value);
         let mut memory = self.readable(reference, buffer)?;
         // Linux 6.1 takes no key or value from a ring record.
-        if memory.kinds == Kinds::RECORD {
+        if memory.kinds.has_all(Kinds::RECORD) {
             if memory.ty.bytes() <= MOST_BUFFERED_BYTES {
                 let copy = buffer(self, memory.ty);
                 self.copy(copy, memory)?;
@@ -191,6 +201,9 @@ impl<'f> Writer<'f> {
     pub(super) fn lend(&mut self, reference: &Value, is_for_helper: bool) -> Option<Memory> {
         match self.referent(Place::Fixed(reference.clone()))? {
             Place::Memory(memory) if memory.kinds.is_own() || !is_for_helper => {
+                if is_for_helper {
+                    self.check_timer(memory)?;
+                }
                 self.accesses.write(&Place::Memory(memory));
                 Some(memory)
             }

@@ -135,7 +135,8 @@ impl Writer<'_> {
     /// An array in memory, or in registers.
     fn settled(&mut self, array: Place) -> Option<Place> {
         self.accesses.read(&array);
-        if let Place::Memory(_) = array {
+        if let Place::Memory(memory) = array {
+            self.check_timer(memory)?;
             return Some(array);
         }
         let value = self.read(&array)?;

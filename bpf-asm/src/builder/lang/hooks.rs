@@ -15,7 +15,7 @@ use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::{
     BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
     Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
-    RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe,
+    Ptr, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe,
     SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp, program_for,
 };
 use crate::program::Program;
@@ -194,7 +194,8 @@ impl Ctx<Iter> {
     /// Appends to the iterator's output. Gives false if there is no room.
     pub fn output<T: Data>(&self, _data: &T) -> Bpf<bool, impl Code + use<T>> {
         native!(|writer, _, data| {
-            let data = <&T>::lower(writer, data);
+            let memory = writer.readable(data, Writer::buffer)?;
+            let data = Ptr::<T>::new(writer.body, memory.base, memory.offset);
             writer.succeeded(Function::<Iter>::of(writer.body).output(data))
         })
     }

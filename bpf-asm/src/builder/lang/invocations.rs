@@ -17,6 +17,8 @@ pub(super) enum Pass<'v> {
     Map(&'v Value),
     /// The address of a value, or of a reference's target.
     Key(&'v Value),
+    /// The address of a timer, whose bytes the helper doesn't copy.
+    Address(&'v Value),
     /// The address and the size of memory that the helper reads, and of memory that it writes.
     Input(&'v Value),
     Output(&'v Value),
@@ -102,6 +104,10 @@ impl Writer<'_> {
                 }
                 Pass::Map(map) => self.map(map)?,
                 Pass::Key(key) => self.argument(key, false)?,
+                Pass::Address(reference) => {
+                    let memory = self.own_memory(reference, Self::buffer)?;
+                    Arg::Address(memory.base, memory.offset)
+                }
                 Pass::Input(memory) | Pass::Output(memory) => {
                     let empty = needs_bytes.then_some(&mut *skipped);
                     let (address, bytes) =
@@ -203,6 +209,7 @@ impl Writer<'_> {
             self.accesses.write(&first);
         }
         let first = self.memory(&first, Self::buffer)?;
+        self.check_timer(first)?;
         Some((
             Arg::Address(first.base, first.offset),
             self.apply(AluOp::Mul, len, Operand::Const(element.bytes() as u64)),

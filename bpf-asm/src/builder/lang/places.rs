@@ -116,6 +116,7 @@ impl Writer<'_> {
         self.accesses.write(place);
         if let Place::Memory(memory) = place {
             self.check_packet_write(*memory)?;
+            self.check_timer(*memory)?;
         }
         match (place, value) {
             (Place::Register(_, register), Value::Int(int)) => {

@@ -32,9 +32,23 @@ impl Kinds {
     const KERNEL_POINTER: Kinds = Kinds(16 | 32);
     /// The own memory is a ring record on some path.
     pub(super) const RECORD: Kinds = Kinds(1 | 64);
+    /// The own memory begins within the timer of a map's value on some path.
+    pub(super) const TIMER: Kinds = Kinds(1 | 128);
 
     pub(super) fn is_own(self) -> bool {
-        self == Kinds::OWN || self == Kinds::RECORD
+        self.has(Kinds::OWN) && self.0 & !(Kinds::RECORD.0 | Kinds::TIMER.0) == 0
+    }
+
+    pub(super) fn has_all(self, kinds: Kinds) -> bool {
+        self.0 & kinds.0 == kinds.0
+    }
+
+    /// The kinds of the part at an offset.
+    pub(super) fn at(self, offset: usize) -> Kinds {
+        if offset < size_of::<super::timers::Timer>() {
+            return self;
+        }
+        Kinds(self.0 & (Kinds::OWN.0 | !Kinds::TIMER.0))
     }
 
     pub(super) fn has(self, kind: Kinds) -> bool {

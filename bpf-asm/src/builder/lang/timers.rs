@@ -3,8 +3,9 @@
 use super::callee::{Bpf, Callee, Code, Written, native};
 use super::copies::Region;
 use super::invocations::Gives::{Nothing, Success};
-use super::invocations::Pass::{Constant, Key, Map, Number};
+use super::invocations::Pass::{Address, Constant, Map, Number};
 use super::invocations::helpers;
+use super::references::Kinds;
 use super::types::{Data, Stored, Typed};
 use super::value::{Memory, Place, Ty, Value};
 use super::writer::{Ways, Writer};
@@ -66,9 +67,9 @@ impl Timer {
         /// In a program: starts it again, which makes it periodic in [`Expires::expire`]. Gives false if the map's
         /// `schedule` never started it.
         fn restart[] use[]([&mut self] as timer, nanoseconds: u64) -> bool
-            = helper::TIMER_START, [Key(timer), Number(nanoseconds), Constant(0)] => Success;
+            = helper::TIMER_START, [Address(timer), Number(nanoseconds), Constant(0)] => Success;
         /// In a program: stops it.
-        fn cancel[] use[]([&mut self] as timer,) -> () = helper::TIMER_CANCEL, [Key(timer)] => Nothing;
+        fn cancel[] use[]([&mut self] as timer,) -> () = helper::TIMER_CANCEL, [Address(timer)] => Nothing;
     }
 }
 
@@ -95,21 +96,14 @@ impl<V: Expires<u32>> Array<V> {
     }
 }
 
-fn begins_with_timer(ty: Ty) -> bool {
+pub(super) fn begins_with_timer(ty: Ty) -> bool {
     matches!(ty, Ty::Struct { members: [first, ..], .. } if matches!(first.ty, Ty::Struct { identity: TIMER, .. }))
 }
 
 impl Writer<'_> {
+    /// Refuses an access to the bytes of a timer, by the program or by a helper.
     pub(super) fn check_timer(&self, memory: Memory) -> Option<()> {
-        let has_timer = begins_with_timer(memory.ty)
-            || matches!(
-                memory.ty,
-                Ty::Struct {
-                    identity: TIMER,
-                    ..
-                }
-            );
-        if has_timer && matches!(memory.provenance.region, Region::MapValue(..)) {
+        if memory.kinds.has_all(Kinds::TIMER) && memory.ty.bytes() > 0 {
             return self
                 .fail("the kernel hides the bytes of a timer: use the other fields one by one");
         }
@@ -121,7 +115,8 @@ impl Writer<'_> {
         [map, value, delay]: [&Value; 3],
         (callback, types): (Callee<'_>, [Ty; 2]),
     ) -> Option<Ways> {
-        let (body, timer) = (self.body, self.argument(value, true)?);
+        let body = self.body;
+        let timer = self.passed(&[Address(value)], false, &mut Vec::new())?[0];
         let (Callee::Written(_, written), true, Arg::Address(Base::Reg(_), _)) =
             (callback, begins_with_timer(types[0]), timer)
         else {
@@ -147,7 +142,7 @@ impl Writer<'_> {
         // This fails if the timer was used before, which doesn't matter.
         let ways = self.invoke(
             helper::TIMER_INIT,
-            &[Key(value), Map(map), Constant(CLOCK_MONOTONIC)],
+            &[Address(value), Map(map), Constant(CLOCK_MONOTONIC)],
             Nothing,
         )?;
         self.go_on(&ways)?;
@@ -157,7 +152,7 @@ impl Writer<'_> {
         );
         self.invoke(
             helper::TIMER_START,
-            &[Key(value), Number(delay), Constant(0)],
+            &[Address(value), Number(delay), Constant(0)],
             Success,
         )
     }

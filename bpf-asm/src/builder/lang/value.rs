@@ -295,12 +295,14 @@ pub struct Memory {
 impl Memory {
     /// A map's value, or other memory of the kernel's that the program owns.
     pub(super) fn new(ty: Ty, region: Region, base: Base, offset: i32) -> Memory {
+        let has_timer =
+            matches!(region, Region::MapValue(..)) && super::timers::begins_with_timer(ty);
         Memory {
             ty,
             base,
             offset,
             align: None,
-            kinds: Kinds::OWN,
+            kinds: if has_timer { Kinds::TIMER } else { Kinds::OWN },
             provenance: Provenance {
                 region,
                 is_view: false,
@@ -312,7 +314,12 @@ impl Memory {
         let offset = self
             .offset
             .saturating_add(at.try_into().unwrap_or(i32::MAX));
-        Memory { ty, offset, ..self }
+        Memory {
+            ty,
+            offset,
+            kinds: self.kinds.at(at),
+            ..self
+        }
     }
 
     /// The widest access at `at` of at most `left` bytes.
