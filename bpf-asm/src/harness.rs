@@ -256,7 +256,7 @@ impl Harness {
         self.call(program, input.into(), true)
     }
 
-    /// Takes all records out of a ring buffer.
+    /// Takes all records out of a ring buffer or a perf event array.
     ///
     /// # Errors
     /// There is no such ring.

@@ -32,6 +32,7 @@ mod packet;
 mod route;
 mod run;
 mod state;
+mod timer;
 mod value;
 
 use context::Context;

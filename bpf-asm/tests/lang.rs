@@ -4,6 +4,7 @@
 mod contexts;
 mod copies;
 mod errors;
+mod harness;
 mod helpers;
 pub(crate) mod kernel;
 mod loading;
@@ -14,6 +15,7 @@ mod more_tools;
 mod paths;
 mod structs;
 mod sums;
+mod timers;
 mod tools;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp};

@@ -84,6 +84,8 @@ fn skb_field(skb: &SkbInput, buffer: &Buffer, offset: i64, bytes: u8) -> Option<
         (140, 4) => return Some(meta),
         (76..84 | 140..144, _) => return None,
         (152, 8) => return Some(Value::Scalar(skb.tstamp)),
+        // The packet has no socket.
+        (168, 8) => return Some(Value::Scalar(0)),
         (184, 8) => return Some(Value::Scalar(skb.hwtstamp)),
         (152..160 | 184..192, _) => return None,
         // An 8-byte access within cb.

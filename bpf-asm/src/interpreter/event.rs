@@ -46,8 +46,25 @@ pub struct EventInput {
     pub name: String,
     /// The number that the loader passed when it attached the program.
     pub cookie: u64,
+    /// The id of the process's cgroup.
+    pub cgroup: u64,
+    /// The address of the thread's `task_struct`, which also owns its task storage.
+    pub task: u64,
+    /// The cookie of the context's socket.
+    pub socket: u64,
+    /// The return addresses in the kernel, the innermost first. Without any, the stack can't be read.
+    pub kernel_stack: Vec<u64>,
+    /// The same in the process.
+    pub user_stack: Vec<u64>,
+    /// The signals that programs have sent to the process, each once.
+    pub signals: Vec<u32>,
     /// Memory of the kernel or the process, by its address.
     memory: BTreeMap<u64, Vec<u8>>,
+}
+
+/// An address in the kernel that no other thread has.
+fn task_of(thread: u32) -> u64 {
+    0xffff_0000_0000_0000 | u64::from(thread) << 16
 }
 
 impl EventInput {
@@ -60,6 +77,7 @@ impl EventInput {
             process: 1,
             thread: 1,
             name: "init".to_owned(),
+            task: task_of(1),
             ..EventInput::default()
         }
     }
@@ -113,6 +131,7 @@ impl EventInput {
             process,
             thread: process,
             name: name.into(),
+            task: task_of(process),
             ..self
         }
     }

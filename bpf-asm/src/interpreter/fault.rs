@@ -153,7 +153,9 @@ pub enum FaultKind {
         found: Value,
     },
     /// A helper that this interpreter doesn't support.
-    #[error("helper {helper} ({name}) isn't there for this kind of program")]
+    #[error(
+        "the interpreter has no helper {helper} ({name}) for this kind of program: test it in a kernel"
+    )]
     UnknownHelper {
         /// Its number.
         helper: u32,

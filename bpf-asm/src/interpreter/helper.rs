@@ -4,11 +4,15 @@
 mod checksum;
 mod maps;
 mod packet;
+mod perf;
 mod print;
 mod process;
 mod ring;
 mod routes;
 mod skb;
+mod sockets;
+mod storage;
+mod timers;
 
 use super::cpu::{Cpu, Flow};
 use super::fault::FaultKind;
@@ -64,6 +68,7 @@ impl Cpu {
                     None => Value::Scalar(0),
                 }
             }
+            107 | 145 | 156 | 210 => self.storage_get(state, helper)?,
             131 => self.ringbuf_reserve(state, helper)?,
             12 => return self.tail_call(state, helper),
             93 => return self.spin_lock(state, helper),
@@ -102,11 +107,23 @@ impl Cpu {
             132 | 133 => self.ringbuf_close(state, helper),
             134 => self.ringbuf_query(state, helper),
             182 => self.strncmp(state, helper),
-            14 if event => Ok(self.current_process()),
-            15 if event => Ok(self.current_user()),
-            16 if event => self.current_name(state, helper),
-            112 | 113 | 148 if event => self.probe_read(state, helper),
-            114 | 115 if event => self.probe_read_text(state, helper),
+            14 => Ok(self.current_process()),
+            15 => Ok(self.current_user()),
+            16 => self.current_name(state, helper),
+            35 | 158 => Ok(self.event().task),
+            80 => Ok(self.event().cgroup),
+            37 => self.is_under_cgroup(state, helper),
+            109 => self.send_signal(helper),
+            112 | 113 | 148 => self.probe_read(state, helper),
+            114 | 115 => self.probe_read_text(state, helper),
+            25 => self.perf_event_output(state, helper),
+            108 | 146 | 157 | 211 => self.storage_delete(state, helper),
+            169..=172 => self.timer(state, helper),
+            27 if event => self.stack_id(state, helper),
+            67 if event => self.stack_addresses(state, helper),
+            46 if event || tc => Ok(self.event().socket),
+            53 | 70 if event => self.insert_socket(state, helper),
+            59 if event => self.set_callbacks(helper),
             174 if event => Ok(self.attach_cookie()),
             23 if xdp || tc => self.redirect(helper),
             51 if xdp => self.redirect_map(state, helper),
@@ -123,6 +140,7 @@ impl Cpu {
             13 if tc => self.clone_redirect(state, helper),
             18 | 19 | 31 | 32 | 38 | 39 | 43 | 50 if tc => self.skb_change(helper),
             34 | 40 | 41 | 48 | 135 if tc => self.skb_hash_and_sum(helper),
+            152 if tc => self.redirect_neighbour(helper),
             155 if tc => self.redirect_peer(helper),
             helper_number => Err(FaultKind::UnknownHelper {
                 helper: helper_number,

@@ -6,6 +6,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use super::cpu::Cpu;
+use super::fault::Fault;
 use super::image::{Hook, Image, LoadError};
 use super::map::{Contents, Errno, Kind, MapError, MapState, RingRecord};
 use super::packet::Input;
@@ -164,6 +165,15 @@ impl Machine {
     /// Sets the clocks, in nanoseconds. They stand still until the next call.
     pub fn set_time_ns(&self, time_ns: u64) {
         self.state.borrow_mut().time_ns = time_ns;
+    }
+
+    /// Moves the clocks forward, and runs the functions of the timers that expire meanwhile, each at its time.
+    ///
+    /// # Errors
+    /// The rule that a timer's function broke. All of them together have the budget of one run.
+    pub fn advance_ns(&self, nanoseconds: u64) -> Result<(), Fault> {
+        let end_ns = self.time_ns().saturating_add(nanoseconds);
+        self.state.borrow_mut().advance_to(end_ns)
     }
 
     /// The current time of the clocks, in nanoseconds.
@@ -478,7 +488,7 @@ impl Map {
         })
     }
 
-    /// Takes the next submitted record of a ring buffer. A record that is still reserved stops the
+    /// Takes the next submitted record of a ring buffer or a perf event array. A record that is still reserved stops the
     /// reader, as in the kernel.
     ///
     /// # Errors

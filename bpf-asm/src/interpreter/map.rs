@@ -4,8 +4,9 @@
 mod hash;
 mod ring;
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
+use super::timer::Timer;
 use crate::program::MapDef;
 use hash::Slab;
 pub(crate) use ring::Reservation;
@@ -16,6 +17,10 @@ pub use ring::RingRecord;
 pub const MAX_MAP_BYTES: u64 = 1 << 30;
 /// The largest key, as in the kernel's `MAX_BPF_STACK`.
 const MAX_KEY_BYTES: u32 = 512;
+/// The buffer of a perf event array, whose size a kernel leaves to the reader.
+const PERF_BUFFER_BYTES: usize = 1 << 18;
+/// `sizeof(struct bpf_timer)`.
+const TIMER_BYTES: usize = 16;
 
 const BPF_F_NO_PREALLOC: u32 = 1;
 const BPF_F_RDONLY_PROG: u32 = 1 << 7;
@@ -171,22 +176,37 @@ kinds! {
     PerfEventArray = 4 "a perf event array",
     PerCpuHash = 5 "a per-CPU hash map",
     PerCpuArray = 6 "a per-CPU array",
+    StackTrace = 7 "a map of call stacks",
+    CgroupArray = 8 "a cgroup array",
     LruHash = 9 "an LRU hash map",
     LruPerCpuHash = 10 "a per-CPU LRU hash map",
     LpmTrie = 11 "an LPM trie",
     ArrayOfMaps = 12 "an array of maps",
     HashOfMaps = 13 "a hash of maps",
     DevMap = 14 "a device map",
+    SockMap = 15 "a socket map",
     CpuMap = 16 "a CPU map",
     XskMap = 17 "an XSK map",
+    SockHash = 18 "a socket hash",
     Queue = 22 "a queue",
     Stack = 23 "a stack",
+    SkStorage = 24 "a socket storage",
     DevMapHash = 25 "a device hash map",
     RingBuf = 27 "a ring buffer",
+    InodeStorage = 28 "an inode storage",
+    TaskStorage = 29 "a task storage",
     Bloom = 30 "a bloom filter",
+    CgrpStorage = 32 "a cgroup storage",
 }
 
 impl Kind {
+    pub(super) const STORAGES: [Kind; 4] = [
+        Kind::SkStorage,
+        Kind::InodeStorage,
+        Kind::TaskStorage,
+        Kind::CgrpStorage,
+    ];
+
     pub(super) fn per_cpu(self) -> bool {
         matches!(
             self,
@@ -250,6 +270,10 @@ pub(super) struct MapState {
     pub(super) contents: Contents,
     /// Whether accesses are preemption points.
     pub(super) shared: bool,
+    /// The bytes at the start of each value that are a timer, which programs can't access.
+    pub(super) timer_bytes: usize,
+    /// The initialised timers, by element. One ends when its value is replaced or removed.
+    pub(super) timers: BTreeMap<u32, Timer>,
 }
 
 impl MapState {
@@ -263,6 +287,7 @@ impl MapState {
         let keys = match kind {
             Kind::RingBuf | Kind::Queue | Kind::Stack | Kind::Bloom => def.key_size == 0,
             Kind::Array | Kind::PerCpuArray | Kind::ArrayOfMaps => index,
+            Kind::CgroupArray | Kind::SockMap | Kind::StackTrace => index,
             Kind::ProgArray | Kind::PerfEventArray => index && def.value_size == 4,
             Kind::DevMap | Kind::DevMapHash | Kind::CpuMap | Kind::XskMap => index,
             Kind::LpmTrie => (5..=4 + 256).contains(&def.key_size),
@@ -280,7 +305,7 @@ impl MapState {
         if !value_fits {
             return Err(refuse("values of this size don't go with its type"));
         }
-        if def.max_entries == 0 {
+        if def.max_entries == 0 && kind != Kind::PerfEventArray && !def.is_storage() {
             return Err(refuse("it has no entries"));
         }
         if kind == Kind::LpmTrie && def.flags & BPF_F_NO_PREALLOC == 0 {
@@ -300,12 +325,14 @@ impl MapState {
                 }
                 (Contents::Ring(Ring::new(size as usize)), 0)
             }
+            Kind::PerfEventArray => (Contents::Ring(Ring::new(PERF_BUFFER_BYTES)), 0),
             Kind::Queue | Kind::Stack => (Contents::Sequence(VecDeque::new()), 0),
             Kind::Bloom => (Contents::Bloom(HashSet::new()), 0),
             Kind::Array
             | Kind::PerCpuArray
             | Kind::ProgArray
-            | Kind::PerfEventArray
+            | Kind::CgroupArray
+            | Kind::SockMap
             | Kind::ArrayOfMaps
             | Kind::DevMap
             | Kind::CpuMap
@@ -315,13 +342,20 @@ impl MapState {
         Ok(MapState {
             def: def.clone(),
             kind,
-            key_size: def.key_size as usize,
+            // A storage's key is the address of the owner.
+            key_size: if def.is_storage() {
+                8
+            } else {
+                def.key_size as usize
+            },
             value_size: def.value_size as usize,
             stride,
             copies,
             values: vec![0; elements * copies * stride],
             contents,
             shared: !kind.per_cpu(),
+            timer_bytes: if def.has_timer() { TIMER_BYTES } else { 0 },
+            timers: BTreeMap::new(),
         })
     }
 
@@ -383,7 +417,11 @@ impl MapState {
         if flags & !BPF_F_LOCK > BPF_EXIST {
             return Err(Errno::EINVAL);
         }
-        let max = self.def.max_entries as usize;
+        let max = if self.def.is_storage() {
+            MAX_MAP_BYTES as usize / self.stride
+        } else {
+            self.def.max_entries as usize
+        };
         let lpm = self.kind == Kind::LpmTrie;
         let lru = matches!(self.kind, Kind::LruHash | Kind::LruPerCpuHash);
         let fresh = !self.kind.per_cpu() && !lpm && !lru;
@@ -427,6 +465,8 @@ impl MapState {
             }
             _ => return Err(Errno::EOPNOTSUPP),
         };
+        self.timers.remove(&element);
+        self.end_orphaned_timers();
         let places = (element as usize + 1) * self.copies;
         if self.values.len() < places * self.stride {
             self.values.resize(places * self.stride, 0);
@@ -441,6 +481,16 @@ impl MapState {
         Ok(())
     }
 
+    /// Ends the timers of the elements that an update has replaced or evicted.
+    fn end_orphaned_timers(&mut self) {
+        if let Contents::Hash(slab) = &self.contents
+            && !self.timers.is_empty()
+        {
+            let live: HashSet<u32> = slab.elements().collect();
+            self.timers.retain(|element, _| live.contains(element));
+        }
+    }
+
     /// `bpf_map_delete_elem`.
     pub(super) fn delete(&mut self, key: &[u8]) -> Result<(), Errno> {
         let lpm = self.kind == Kind::LpmTrie;
@@ -449,7 +499,11 @@ impl MapState {
                 let key = hash::masked(key).ok_or(Errno::EINVAL)?;
                 slab.remove(&key).map(drop).ok_or(Errno::ENOENT)
             }
-            Contents::Hash(slab) => slab.remove(key).map(drop).ok_or(Errno::ENOENT),
+            Contents::Hash(slab) => {
+                let element = slab.remove(key).ok_or(Errno::ENOENT)?;
+                self.timers.remove(&element);
+                Ok(())
+            }
             Contents::Array if self.kind != Kind::Array && self.kind != Kind::PerCpuArray => {
                 let element = self.find(key).ok_or(Errno::E2BIG)?;
                 if self.value(element).iter().all(|byte| *byte == 0) {

@@ -260,7 +260,7 @@ impl Cpu {
                 if !allowed {
                     return Err(FaultKind::Forbidden { pointer, how });
                 }
-                let at = within(0, state.value_size as i64)?;
+                let at = within(state.timer_bytes as i64, state.value_size as i64)?;
                 let at = element as usize * state.stride + at;
                 Target::Value { map, at }
             }

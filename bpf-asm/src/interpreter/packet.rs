@@ -346,4 +346,6 @@ pub enum OutputKind {
     RedirectPeer,
     /// `bpf_redirect_map`, at the program's end.
     RedirectMap,
+    /// `bpf_redirect_neigh`, at the program's end. The packet keeps its MAC addresses, which a kernel replaces.
+    RedirectNeighbour,
 }

@@ -196,6 +196,21 @@ impl Cpu {
         Ok(program.and_then(|number| state.programs.get(number as usize).cloned()))
     }
 
+    /// The number of the map in argument `n`, which has to be of one of these kinds.
+    pub(super) fn map_of_kind(
+        &self,
+        state: &State,
+        helper: Helper,
+        n: u8,
+        kinds: &[Kind],
+    ) -> Result<usize, FaultKind> {
+        let map = self.map_argument(helper, n)?;
+        if !kinds.contains(&state.maps[map as usize].kind) {
+            return Err(self.wrong_map(state, helper, map));
+        }
+        Ok(map as usize)
+    }
+
     pub(super) fn wrong_map(&self, state: &State, helper: Helper, map: u32) -> FaultKind {
         let map = &state.maps[map as usize];
         FaultKind::WrongMap {

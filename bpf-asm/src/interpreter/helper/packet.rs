@@ -103,6 +103,21 @@ impl Cpu {
         Ok(TC_ACT_REDIRECT)
     }
 
+    /// `bpf_redirect_neigh`.
+    pub(super) fn redirect_neighbour(&mut self, helper: Helper) -> Returned {
+        let ifindex = self.scalar(helper, 1)? as u32;
+        let flags = self.scalar(helper, 4)?;
+        if flags != 0 {
+            return Ok(TC_ACT_SHOT);
+        }
+        self.redirect = Some(Redirect {
+            kind: OutputKind::RedirectNeighbour,
+            to: vec![ifindex],
+            flags,
+        });
+        Ok(TC_ACT_REDIRECT)
+    }
+
     /// `bpf_redirect_map`.
     pub(super) fn redirect_map(&mut self, state: &mut State, helper: Helper) -> Returned {
         let map = self.map_argument(helper, 1)?;

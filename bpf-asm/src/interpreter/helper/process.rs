@@ -1,21 +1,55 @@
 //! Helpers that tell about the current process, and read memory of the kernel or the process.
 
+use std::sync::LazyLock;
+
 use super::{Helper, Returned};
 use crate::interpreter::FaultKind;
 use crate::interpreter::context::Context;
 use crate::interpreter::cpu::Cpu;
 use crate::interpreter::event::EventInput;
-use crate::interpreter::map::Errno;
+use crate::interpreter::map::{Errno, Kind};
 use crate::interpreter::state::State;
 use crate::interpreter::value::{Pointer, Region, Value};
 
 impl Cpu {
-    fn event(&self) -> &EventInput {
+    /// The current event. A packet interrupts the idle thread, whose numbers are all 0.
+    pub(super) fn event(&self) -> &EventInput {
+        static IDLE: LazyLock<EventInput> =
+            LazyLock::new(|| EventInput::default().by(0, "swapper"));
         match &self.context {
             Context::Event(event) => event,
-            // `returning` calls these helpers for events only.
-            _ => unreachable!("there is no current process"),
+            _ => &IDLE,
         }
+    }
+
+    /// `bpf_current_task_under_cgroup`. An entry is the lower half of a cgroup's id, and cgroups have no parents.
+    pub(super) fn is_under_cgroup(&self, state: &State, helper: Helper) -> Returned {
+        let map = &state.maps[self.map_of_kind(state, helper, 1, &[Kind::CgroupArray])?];
+        let index = self.scalar(helper, 2)? as u32;
+        if index >= map.def.max_entries {
+            return Ok(Errno::E2BIG.result());
+        }
+        if map.value(index) == [0; 4] {
+            return Ok(Errno::EAGAIN.result());
+        }
+        Ok((map.value(index) == (self.event().cgroup as u32).to_le_bytes()).into())
+    }
+
+    /// `bpf_send_signal`.
+    pub(super) fn send_signal(&mut self, helper: Helper) -> Returned {
+        /// `_NSIG`.
+        const LAST_SIGNAL: u32 = 64;
+        let signal = self.scalar(helper, 1)? as u32;
+        let Context::Event(event) = &mut self.context else {
+            return Ok(Errno::EPERM.result());
+        };
+        if signal > LAST_SIGNAL {
+            return Ok(Errno::EINVAL.result());
+        }
+        if signal != 0 && !event.signals.contains(&signal) {
+            event.signals.push(signal);
+        }
+        Ok(0)
     }
 
     /// `bpf_get_current_pid_tgid`.

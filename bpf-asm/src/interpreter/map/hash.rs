@@ -15,8 +15,9 @@ pub(in super::super) struct Slab {
 
 #[derive(Debug)]
 struct Element {
-    /// None while the place is free.
-    key: Option<Box<[u8]>>,
+    /// The key stays while the place is free, since a callback may read it after removing its element.
+    key: Box<[u8]>,
+    is_free: bool,
     /// The time of the last look-up or insertion.
     used: u64,
 }
@@ -40,7 +41,8 @@ impl Slab {
     pub(super) fn insert(&mut self, key: &[u8]) -> u32 {
         let key: Box<[u8]> = key.into();
         let element = Element {
-            key: Some(key.clone()),
+            key: key.clone(),
+            is_free: false,
             used: 0,
         };
         let place = match self.free.pop_front() {
@@ -77,9 +79,9 @@ impl Slab {
         let oldest = self
             .elements
             .iter()
-            .filter(|element| element.key.is_some())
+            .filter(|element| !element.is_free)
             .min_by_key(|element| element.used)
-            .and_then(|element| element.key.clone());
+            .map(|element| element.key.clone());
         if let Some(key) = oldest {
             self.remove(&key);
         }
@@ -97,21 +99,21 @@ impl Slab {
 
     pub(super) fn key(&self, place: u32) -> &[u8] {
         match self.elements.get(place as usize) {
-            Some(Element { key: Some(key), .. }) => key,
-            _ => &[],
+            Some(element) => &element.key,
+            None => &[],
         }
     }
 
     pub(super) fn elements(&self) -> impl Iterator<Item = u32> {
         (0..)
             .zip(&self.elements)
-            .filter(|(_, element)| element.key.is_some())
+            .filter(|(_, element)| !element.is_free)
             .map(|(place, _)| place)
     }
 
     fn detach(&mut self, key: &[u8]) -> Option<u32> {
         let place = self.places.remove(key)?;
-        self.elements[place as usize].key = None;
+        self.elements[place as usize].is_free = true;
         Some(place)
     }
 
