@@ -39,6 +39,7 @@
 //! | to | use |
 //! | --- | --- |
 //! | write programs | the module `lang`, and the guide in `docs/guide.md` |
+//! | load and attach them, and use their maps | the attribute `tool`, and the module `loader` |
 //! | test them without a kernel | [`harness`] |
 //! | write object files, and understand a verifier's log | [`object`], [`verifier`] |
 //! | generate code, as a compiler of filter rules does | [`builder`], or [`asm`] and [`insn`] below it |
@@ -60,12 +61,17 @@ pub mod insn;
 pub mod interpreter;
 #[cfg(feature = "lang")]
 pub mod lang;
+#[cfg(all(feature = "lang", any(feature = "interpreter", not(feature = "lean"))))]
+pub mod loader;
 pub mod object;
 pub mod program;
 pub mod target;
 pub mod text;
 pub mod usdt;
 pub mod verifier;
+
+#[cfg(all(feature = "lang", any(feature = "interpreter", not(feature = "lean"))))]
+pub use bpf_asm_macros::tool;
 
 /// Compiles and runs the example of the README with the other doc tests.
 #[cfg(doctest)]

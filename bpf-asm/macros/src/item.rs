@@ -13,8 +13,8 @@ use syn::{
 use crate::translator::{Both, Owner, Translator, generated, internal, refuse};
 
 /// The arguments of `#[program]`.
-struct Options {
-    hook: Expr,
+pub(crate) struct Options {
+    pub(crate) hook: Expr,
     otherwise: Option<Expr>,
     name: Option<Expr>,
     target: Option<Expr>,
@@ -137,7 +137,7 @@ fn allowed() -> TokenStream {
     quote!(#[allow(unused_parens, unused_braces, non_shorthand_field_patterns, clippy::redundant_pattern, clippy::double_parens, clippy::diverging_sub_expression)])
 }
 
-fn is_context(ty: &Type) -> bool {
+pub(crate) fn is_context(ty: &Type) -> bool {
     match ty {
         Type::Reference(it) => is_context(&it.elem),
         Type::Group(it) => is_context(&it.elem),

@@ -16,6 +16,7 @@ mod log;
 mod macros;
 mod methods;
 mod pattern;
+mod tool;
 mod translator;
 mod variants;
 
@@ -50,6 +51,15 @@ pub fn function(options: TokenStream, function: TokenStream) -> TokenStream {
         parenthesized(options),
         parenthesized(function),
     ))
+}
+
+/// Declares a type that loads the programs of a module: `#[tool(Firewall)] mod bpf { .. }`.
+///
+/// The type has a field for each `#[program]`, one for each constant that is a map and isn't private, and `log`.
+/// `bpf_asm::loader` describes it.
+#[proc_macro_attribute]
+pub fn tool(name: TokenStream, module: TokenStream) -> TokenStream {
+    finish(tool::tool(name.into(), parenthesized(module)))
 }
 
 /// Lets programs, maps and user space share a `#[repr(C)]` struct.

@@ -9,7 +9,7 @@ mod bytes;
 mod cgroups;
 mod definition;
 mod each;
-mod events;
+pub(super) mod events;
 mod globals;
 mod hash;
 mod locked;

@@ -443,6 +443,12 @@ impl Map {
         })
     }
 
+    /// Whether it is a bloom filter to which this value was added.
+    #[cfg(feature = "lang")]
+    pub(crate) fn may_contain(&self, value: &[u8]) -> bool {
+        self.with(|map| matches!(&map.contents, Contents::Bloom(values) if values.contains(value)))
+    }
+
     /// Removes a value from a queue or a stack.
     ///
     /// # Errors

@@ -40,7 +40,7 @@ impl Code for Call {
 }
 
 impl<A: Typed, R: Typed> KernelFunction<A, R> {
-    /// The kfunc of this name. For aya, call [`Object::resolve_kfuncs`](crate::object::Object::resolve_kfuncs).
+    /// The kfunc of this name. A `#[tool]` finds it. For aya alone, call [`Object::resolve_kfuncs`](crate::object::Object::resolve_kfuncs).
     #[must_use]
     pub const fn named(name: &'static str) -> KernelFunction<A, R> {
         KernelFunction {

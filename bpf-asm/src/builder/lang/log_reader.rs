@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::log::{BOOL, BYTES, LOG, SIGNED};
-use super::open::{AccessError, EventReader, Maps};
+use super::open::{AccessError, EventReader, Maps, UNUSED};
 use super::types::Data;
 
 /// Reads what programs log. The programs of one object share a ring of 256 KiB, and drop messages while it is full.
 #[derive(Debug)]
-pub struct LogReader(EventReader<u8>);
+pub struct LogReader(Option<EventReader<u8>>);
 
 /// One message of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,18 @@ impl LogReader {
     /// # Errors
     /// None of them has a message, not even in a branch that vanished.
     pub fn open(maps: &impl Maps) -> Result<LogReader, AccessError> {
-        LOG.open(maps).map(LogReader)
+        LOG.open(maps).map(Some).map(LogReader)
+    }
+
+    /// The same for a tool, whose log stays empty if it has no message.
+    pub(crate) fn open_if_any(maps: &impl Maps) -> Result<LogReader, AccessError> {
+        if maps
+            .find(&LOG.definition().name)
+            .is_err_and(|cause| cause.to_string() == UNUSED)
+        {
+            return Ok(LogReader(None));
+        }
+        LogReader::open(maps)
     }
 
     /// Takes the oldest message, without waiting for one.
@@ -40,7 +51,10 @@ impl LogReader {
     /// # Errors
     /// Something else wrote to the ring.
     pub fn receive(&mut self) -> Result<Option<LogRecord>, AccessError> {
-        self.0.receive_with(|bytes| {
+        let Some(ring) = &mut self.0 else {
+            return Ok(None);
+        };
+        ring.receive_with(|bytes| {
             Ok(
                 decode(bytes)
                     .ok_or("a record is no log message: give your own map another name")?,
@@ -75,11 +89,11 @@ impl LogReader {
         Ok(())
     }
 
-    /// The descriptor that is readable while there is a message. A harness has none.
+    /// The descriptor that is readable while there is a message. A harness has none, nor has a tool without messages.
     #[cfg(feature = "kernel")]
     #[must_use]
     pub fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {
-        self.0.descriptor()
+        self.0.as_ref()?.descriptor()
     }
 }
 

@@ -2,9 +2,14 @@
 
 #[cfg(feature = "kernel")]
 mod aya;
+pub(crate) mod declared;
+pub(crate) mod records;
+pub(crate) mod slots;
+pub(crate) mod values;
 
 use std::error::Error;
 use std::marker::PhantomData;
+use std::time::{Duration, Instant};
 
 use super::globals::Global;
 use super::maps::Events;
@@ -26,7 +31,7 @@ pub struct AccessError {
 
 type Cause = Box<dyn Error + Send + Sync>;
 
-/// What has the maps of loaded programs: a [`Harness`], or with the feature `kernel` an `aya::Ebpf`.
+/// What has the maps of loaded programs: a [`Tool`](crate::loader::Tool), a [`Harness`], or with the feature `kernel` an `aya::Ebpf`.
 pub trait Maps {
     #[doc(hidden)]
     fn find(&self, name: &str) -> Result<Opened, Cause>;
@@ -42,7 +47,7 @@ enum Backend {
     Kernel(::aya::maps::Map),
 }
 
-const UNUSED: &str = "no loaded program uses it";
+pub(super) const UNUSED: &str = "no loaded program uses it";
 
 impl Maps for Harness {
     fn find(&self, name: &str) -> Result<Opened, Cause> {
@@ -65,6 +70,13 @@ fn open(maps: &impl Maps, def: &MapDef) -> Result<Backend, AccessError> {
     });
     backend.map_err(|cause| AccessError {
         map: def.name.clone(),
+        cause,
+    })
+}
+
+fn named<T>(map: &str, result: Result<T, Cause>) -> Result<T, AccessError> {
+    result.map_err(|cause| AccessError {
+        map: map.to_owned(),
         cause,
     })
 }
@@ -129,10 +141,7 @@ impl<K: Data, V: Data> Table<K, V> {
     }
 
     fn named<T>(&self, result: Result<T, Cause>) -> Result<T, AccessError> {
-        result.map_err(|cause| AccessError {
-            map: self.def.name.clone(),
-            cause,
-        })
+        named(&self.def.name, result)
     }
 
     fn is_per_cpu(&self) -> bool {
@@ -237,13 +246,7 @@ impl<T: Data> Global<T> {
     /// # Errors
     /// No loaded program uses a variable with this name and size.
     pub fn open(&self, maps: &impl Maps) -> Result<Variable<T>, AccessError> {
-        let def = MapDef::new(
-            self.section(),
-            MapType::Array,
-            [4, size_of::<T>() as u32],
-            1,
-        );
-        Table::new(maps, def).map(Variable)
+        Table::new(maps, declared::Open::declared(self)).map(Variable)
     }
 }
 
@@ -295,10 +298,7 @@ fn prefix(address: &impl Data, bits: u32) -> Vec<u8> {
 
 impl<D: Data, V: Data> Prefixes<D, V> {
     fn named<T>(&self, result: Result<T, Cause>) -> Result<T, AccessError> {
-        result.map_err(|cause| AccessError {
-            map: self.name.clone(),
-            cause,
-        })
+        named(&self.name, result)
     }
 
     /// The value of the longest prefix of an address.
@@ -357,6 +357,8 @@ enum Ring {
     Interpreter(Map),
     #[cfg(feature = "kernel")]
     Kernel(Box<::aya::maps::RingBuf<::aya::maps::MapData>>),
+    #[cfg(feature = "kernel")]
+    PerCpu(aya::PerfBuffers),
 }
 
 impl<T> std::fmt::Debug for EventReader<T> {
@@ -371,17 +373,16 @@ impl<T: Data> Events<T> {
     /// # Errors
     /// No loaded program uses a ring buffer with this name.
     pub fn open(&self, maps: &impl Maps) -> Result<EventReader<T>, AccessError> {
-        let def = self.definition();
+        EventReader::new(maps, self.definition())
+    }
+}
+
+impl<T: Data> EventReader<T> {
+    fn new(maps: &impl Maps, def: MapDef) -> Result<EventReader<T>, AccessError> {
         let ring = match open(maps, &def)? {
             Backend::Interpreter(map) => Ring::Interpreter(map),
             #[cfg(feature = "kernel")]
-            Backend::Kernel(map) => {
-                let failed = |error: ::aya::maps::MapError| AccessError {
-                    map: def.name.clone(),
-                    cause: error.into(),
-                };
-                Ring::Kernel(Box::new(map.try_into().map_err(failed)?))
-            }
+            Backend::Kernel(map) => named(&def.name, aya::ring(map))?,
         };
         Ok(EventReader {
             name: def.name,
@@ -389,9 +390,37 @@ impl<T: Data> Events<T> {
             of: PhantomData,
         })
     }
-}
 
-impl<T: Data> EventReader<T> {
+    /// The records as they arrive. In the kernel this waits for each and never ends. On a harness it ends with the last one.
+    pub fn iter(&mut self) -> impl Iterator<Item = Result<T, AccessError>> {
+        std::iter::from_fn(|| self.wait_with(Duration::MAX, decode).transpose())
+    }
+
+    /// Takes the oldest record, and waits this long for one. A harness doesn't wait.
+    ///
+    /// # Errors
+    /// As [`EventReader::receive`].
+    pub fn receive_timeout(&mut self, timeout: Duration) -> Result<Option<T>, AccessError> {
+        self.wait_with(timeout, decode)
+    }
+
+    fn wait_with<R>(
+        &mut self,
+        timeout: Duration,
+        decode: fn(&[u8]) -> Result<R, Cause>,
+    ) -> Result<Option<R>, AccessError> {
+        let begun = Instant::now();
+        loop {
+            let record = self.receive_with(decode)?;
+            let left = timeout.saturating_sub(begun.elapsed());
+            if record.is_some() || left.is_zero() || matches!(self.ring, Ring::Interpreter(_)) {
+                return Ok(record);
+            }
+            #[cfg(feature = "kernel")]
+            named(&self.name, aya::wait(&self.ring, left))?;
+        }
+    }
+
     /// Takes the oldest record, without waiting for one.
     ///
     /// # Errors
@@ -419,6 +448,8 @@ impl<T: Data> EventReader<T> {
             }
             #[cfg(feature = "kernel")]
             Ring::Kernel(ring) => ring.next().map(|it| decode(&it)).transpose(),
+            #[cfg(feature = "kernel")]
+            Ring::PerCpu(buffers) => buffers.next().map(|sample| decode(&sample)).transpose(),
         };
         record.map_err(|cause| AccessError {
             map: self.name.clone(),
@@ -431,7 +462,7 @@ impl<T: Data> EventReader<T> {
     #[must_use]
     pub fn descriptor(&self) -> Option<std::os::fd::BorrowedFd<'_>> {
         match &self.ring {
-            Ring::Interpreter(_) => None,
+            Ring::Interpreter(_) | Ring::PerCpu(_) => None,
             Ring::Kernel(ring) => Some(std::os::fd::AsFd::as_fd(&**ring)),
         }
     }

@@ -59,7 +59,7 @@ pub struct StackTraces {
 }
 
 /// The longest call stack (PERF_MAX_STACK_DEPTH).
-const DEPTH: usize = 127;
+pub(in crate::builder) const DEPTH: usize = 127;
 
 impl StackTraces {
     /// A map for this many call stacks, of at most 127 addresses each.

@@ -17,7 +17,7 @@ use crate::program::{BSS, DATA, RODATA};
 /// knows its value and drops the code that can't run.
 #[derive(Clone, Copy, Debug)]
 pub struct Constant<T> {
-    pub(in crate::builder) name: &'static str,
+    pub(crate) name: &'static str,
     pub(in crate::builder) value: T,
 }
 

@@ -1,16 +1,24 @@
 //! Typed maps in the kernel, through aya.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
+use std::time::Duration;
 
 use aya::maps::lpm_trie::Key;
+use aya::maps::perf::{PerfEvent, PerfEventArrayBuffer};
+use aya::maps::sock::SockMapFd;
 use aya::maps::{
-    Array, HashMap, LpmTrie, Map, MapData, MapError, PerCpuArray, PerCpuHashMap, PerCpuValues,
+    Array, BloomFilter, HashMap, LpmTrie, Map, MapData, MapError, PerCpuArray, PerCpuHashMap,
+    PerCpuValues, PerfEventArray, Queue, SockHash, Stack,
 };
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::{Backend, Cause, Data, Maps, Opened, UNUSED, decode};
+use super::{Backend, Cause, Data, Maps, Opened, Ring, UNUSED, decode};
 use crate::program::MapType;
+
+/// The pages of each CPU's buffer of a perf event array.
+const PERF_BUFFER_PAGES: usize = 64;
 
 /// The bytes of a `T`. Unlike a `T`, they have no padding.
 #[derive(Clone, Copy)]
@@ -44,20 +52,53 @@ impl Maps for aya::Ebpf {
             Map::PerCpuLruHashMap(data) => (data, MapType::LruPerCpuHash),
             Map::LpmTrie(data) => (data, MapType::LpmTrie),
             Map::RingBuf(data) => (data, MapType::RingBuf),
+            Map::PerfEventArray(data) => (data, MapType::PerfEventArray),
+            Map::Queue(data) => (data, MapType::Queue),
+            Map::Stack(data) => (data, MapType::Stack),
+            Map::BloomFilter(data) => (data, MapType::Bloom),
+            Map::StackTraceMap(data) => (data, MapType::StackTrace),
+            Map::ProgramArray(data) => (data, MapType::ProgArray),
+            Map::CgroupArray(data) => (data, MapType::CgroupArray),
+            Map::CpuMap(data) => (data, MapType::CpuMap),
+            Map::DevMap(data) => (data, MapType::DevMap),
+            Map::DevMapHash(data) => (data, MapType::DevMapHash),
+            Map::XskMap(data) => (data, MapType::XskMap),
+            Map::SockMap(data) => (data, MapType::SockMap),
+            Map::SockHash(data) => (data, MapType::SockHash),
+            Map::ReusePortSockArray(data) => (data, MapType::ReuseportSockArray),
             _ => return Err("the loaded one is another kind of map: open it through aya".into()),
         };
-        // With a descriptor of its own, it doesn't borrow the loader.
-        let data = MapData::from_fd(data.fd().as_fd().try_clone_to_owned()?)?;
+        let data = duplicate(data)?;
         let info = data.info()?;
-        let map = Backend::Kernel(Map::from_map_data(data)?);
+        let map = Backend::Kernel(match map_type {
+            // These take the same system calls as a hash does, so one implementation serves them all.
+            MapType::CgroupArray
+            | MapType::CpuMap
+            | MapType::DevMap
+            | MapType::DevMapHash
+            | MapType::ProgArray
+            | MapType::ReuseportSockArray
+            | MapType::SockHash
+            | MapType::SockMap
+            | MapType::StackTrace
+            | MapType::XskMap => Map::HashMap(data),
+            _ => Map::from_map_data(data)?,
+        });
         Ok(Opened(map, map_type, [info.key_size(), info.value_size()]))
     }
+}
+
+/// With a descriptor of its own, a map doesn't borrow the loader.
+fn duplicate(data: &MapData) -> Result<MapData, Cause> {
+    Ok(MapData::from_fd(data.fd().as_fd().try_clone_to_owned()?)?)
 }
 
 /// `None` for an error that only says that a key is missing.
 fn found<T>(result: Result<T, MapError>) -> Result<Option<T>, Cause> {
     match result {
-        Err(MapError::KeyNotFound | MapError::OutOfBounds { .. }) => Ok(None),
+        Err(MapError::KeyNotFound | MapError::ElementNotFound | MapError::OutOfBounds { .. }) => {
+            Ok(None)
+        }
         Err(MapError::SyscallError(error)) if error.io_error.kind() == ErrorKind::NotFound => {
             Ok(None)
         }
@@ -153,4 +194,108 @@ pub(super) fn remove_prefix<D: Data, V: Data>(
 ) -> Result<bool, Cause> {
     let removed = LpmTrie::<_, _, Raw<V>>::try_from(map)?.remove(&Key::new(bits, Raw::of(address)));
     Ok(found(removed)?.is_some())
+}
+
+pub(super) fn push<V: Data>(map: &mut Map, value: &V) -> Result<(), Cause> {
+    let value = Raw::of(value);
+    match map {
+        Map::Queue(_) => Queue::<_, Raw<V>>::try_from(map)?.push(value, 0)?,
+        Map::Stack(_) => Stack::<_, Raw<V>>::try_from(map)?.push(value, 0)?,
+        _ => BloomFilter::<_, Raw<V>>::try_from(map)?.insert(value, 0)?,
+    }
+    Ok(())
+}
+
+pub(super) fn pop<V: Data>(map: &mut Map) -> Result<Option<V>, Cause> {
+    let value: Result<Raw<V>, _> = match map {
+        Map::Queue(_) => Queue::try_from(map)?.pop(0),
+        _ => Stack::try_from(map)?.pop(0),
+    };
+    Ok(found(value)?.as_ref().map(Raw::get))
+}
+
+pub(super) fn may_contain<V: Data>(map: &Map, value: &V) -> Result<bool, Cause> {
+    let filter = BloomFilter::<_, Raw<V>>::try_from(map)?;
+    Ok(found(filter.contains(Raw::of(value), 0))?.is_some())
+}
+
+/// The descriptor by which aya attaches programs to a map of sockets.
+pub(super) fn socket_map<K: Data>(map: &Map) -> Result<SockMapFd, Cause> {
+    let Map::HashMap(data) = map else {
+        unreachable!("`find` opens a map of sockets as a hash")
+    };
+    let sockets = SockHash::<_, Raw<K>>::try_from(Map::SockHash(duplicate(data)?))?;
+    Ok(sockets.fd().try_clone()?)
+}
+
+/// The buffers of a perf event array.
+pub(super) struct PerfBuffers {
+    buffers: Vec<PerfEventArrayBuffer<MapData>>,
+    /// The samples that were taken from the buffers. They are refilled only when empty, so the buffers bound them.
+    taken: VecDeque<Vec<u8>>,
+}
+
+impl PerfBuffers {
+    pub(super) fn next(&mut self) -> Option<Vec<u8>> {
+        if self.taken.is_empty() {
+            for buffer in &mut self.buffers {
+                buffer.for_each(|event| {
+                    if let PerfEvent::Sample { head, tail } = event {
+                        self.taken.push_back([head, tail].concat());
+                    }
+                });
+            }
+        }
+        self.taken.pop_front()
+    }
+}
+
+/// The reader of a ring buffer or a perf event array.
+pub(super) fn ring(map: Map) -> Result<Ring, Cause> {
+    let Map::PerfEventArray(data) = &map else {
+        return Ok(Ring::Kernel(Box::new(map.try_into()?)));
+    };
+    let entries = data.info()?.max_entries();
+    let mut array = PerfEventArray::try_from(map)?;
+    let cpus = aya::util::online_cpus().map_err(|(_, error)| error)?;
+    let cpus = cpus.into_iter().filter(|cpu| *cpu < entries);
+    let buffers = cpus.map(|cpu| array.open(cpu, Some(PERF_BUFFER_PAGES)));
+    Ok(Ring::PerCpu(PerfBuffers {
+        buffers: buffers.collect::<Result<_, _>>()?,
+        taken: VecDeque::new(),
+    }))
+}
+
+/// Returns when there may be a record, and at the latest after about this time.
+pub(super) fn wait(ring: &Ring, timeout: Duration) -> Result<(), Cause> {
+    let descriptors = match ring {
+        Ring::Interpreter(_) => return Ok(()),
+        Ring::Kernel(ring) => vec![ring.as_raw_fd()],
+        Ring::PerCpu(perf) => perf.buffers.iter().map(AsRawFd::as_raw_fd).collect(),
+    };
+    let polled = descriptors.into_iter().map(|fd| libc::pollfd {
+        fd,
+        events: libc::POLLIN,
+        revents: 0,
+    });
+    let mut polled: Vec<_> = polled.collect();
+    let timeout_ms = timeout
+        .as_nanos()
+        .div_ceil(1_000_000)
+        .try_into()
+        .unwrap_or(i32::MAX);
+    // SAFETY: the pointer and the length are those of `polled`, which outlives the call.
+    #[allow(unsafe_code)]
+    let ready = unsafe {
+        libc::poll(
+            polled.as_mut_ptr(),
+            polled.len() as libc::nfds_t,
+            timeout_ms,
+        )
+    };
+    let error = std::io::Error::last_os_error();
+    if ready < 0 && error.kind() != ErrorKind::Interrupted {
+        return Err(error.into());
+    }
+    Ok(())
 }
