@@ -26,6 +26,7 @@ mod object_link;
 mod object_llvm;
 mod object_load;
 mod released;
+mod tool;
 
 #[path = "../examples/tools/main.rs"]
 mod tools;

@@ -15,11 +15,11 @@ fn an_example_without_any_of_its_checks_is_refused() {
         return;
     }
     let programs = [
-        echo::echo(),
-        load_balancer::load_balancer(),
-        firewall::lpm_firewall(),
-        packet_counter::packet_counter(),
-        syn_flood::syn_flood(),
+        echo::bpf::echo(),
+        load_balancer::bpf::load_balancer(),
+        firewall::bpf::lpm_firewall(),
+        packet_counter::bpf::packet_counter(),
+        syn_flood::bpf::syn_flood(),
     ];
     let (mut ends, mut nulls) = (0, 0);
     for program in programs {

@@ -26,17 +26,20 @@ use crate::tools;
 #[test]
 fn the_first_examples_do_what_today_s_do() {
     let pairs = [
-        [echo::program(), tools::echo::echo()],
+        [echo::program(), tools::echo::bpf::echo()],
         [
             load_balancer::program(),
-            tools::load_balancer::load_balancer(),
+            tools::load_balancer::bpf::load_balancer(),
         ],
-        [lpm_firewall::program(), tools::firewall::lpm_firewall()],
+        [
+            lpm_firewall::program(),
+            tools::firewall::bpf::lpm_firewall(),
+        ],
         [
             packet_counter::program(),
-            tools::packet_counter::packet_counter(),
+            tools::packet_counter::bpf::packet_counter(),
         ],
-        [syn_flood::program(), tools::syn_flood::syn_flood()],
+        [syn_flood::program(), tools::syn_flood::bpf::syn_flood()],
     ];
     let is_root = require_root();
     for pair in pairs {

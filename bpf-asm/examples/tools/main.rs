@@ -1,5 +1,6 @@
 //! Tools in ordinary Rust, one in each file. `cargo run -p bpf-asm --example tools NAME FILE` writes
-//! the object of one, for `bpf-asm load`. Without a file it prints the instructions.
+//! the object of one, for `bpf-asm load`. Without a file it prints the instructions. `loaders.rs` has the user-space
+//! halves of some, which `NAME --run` starts.
 
 pub(crate) mod block_latency;
 pub(crate) mod command_lines;
@@ -15,6 +16,7 @@ pub(crate) mod headers;
 pub(crate) mod iotop;
 pub(crate) mod knock;
 pub(crate) mod load_balancer;
+mod loaders;
 pub(crate) mod mallocs;
 pub(crate) mod open_files;
 pub(crate) mod opensnoop;
@@ -75,53 +77,53 @@ pub(crate) const NAMES: [&str; 31] = [
 
 /// The programs of a tool.
 pub(crate) fn programs(tool: &str) -> Result<Vec<Program>, Box<dyn Error>> {
-    Ok(match tool {
-        "block_latency" => vec![
-            block_latency::request_begins()?,
-            block_latency::request_ends()?,
-        ],
-        "command_lines" => vec![command_lines::command_lines(None)?],
-        "connections" => vec![connections::connect()?],
-        "dns_names" => vec![dns_names::dns_names()?],
-        "drops" => vec![drops::drops()?],
-        "echo" => vec![echo::echo()?],
-        "execsnoop" => vec![execsnoop::execsnoop()?],
-        "filetop" => vec![filetop::reads()?, filetop::writes()?],
-        "fingerprint" => vec![fingerprint::fingerprint()?],
-        "firewall" => vec![firewall::lpm_firewall()?],
-        "iotop" => vec![iotop::iotop()?],
-        "knock" => vec![knock::knock()?],
-        "load_balancer" => vec![load_balancer::load_balancer()?],
-        "mallocs" => vec![mallocs::mallocs()?],
-        "open_files" => vec![open_files::open_files(None)?],
-        "opensnoop" => vec![opensnoop::enter()?, opensnoop::exit()?],
-        "packet_counter" => vec![packet_counter::packet_counter()?],
-        "port_forward" => vec![port_forward::port_forward()?],
-        "profiler" => vec![profiler::profiler()?],
-        "rate_limiter" => vec![rate_limiter::rate_limiter(1000, 50, &[22])?],
-        "read_latency" => vec![read_latency::read_begins()?, read_latency::read_ends()?],
-        "replies" => vec![replies::remember()?, replies::admit()?],
-        "runqlat" => vec![
-            runqlat::wakeup()?,
-            runqlat::wakeup_new()?,
-            runqlat::switch()?,
-        ],
-        "server_names" => vec![server_names::server_names()?],
-        "socket_echo" => vec![socket_echo::socket_echo()?],
-        "sslsniff" => vec![sslsniff::ssl_write()?],
-        "syn_cookies" => vec![syn_cookies::syn_cookies()?],
-        "syn_flood" => vec![syn_flood::syn_flood()?],
-        "tasks" => vec![tasks::tasks()?],
-        "tcp_lifetime" => vec![tcp_lifetime::tcp_lifetime()?],
-        "tcpconnect" => vec![tcpconnect::tcpconnect()?],
+    let object = match tool {
+        "block_latency" => block_latency::BlockLatency::build()?.object(),
+        "command_lines" => command_lines::CommandLines::build(None)?.object(),
+        "connections" => connections::Connections::build()?.object(),
+        "dns_names" => dns_names::DnsNames::build()?.object(),
+        "drops" => drops::Drops::build()?.object(),
+        "echo" => echo::Echo::build()?.object(),
+        "execsnoop" => execsnoop::Execsnoop::build()?.object(),
+        "filetop" => filetop::Filetop::build()?.object(),
+        "fingerprint" => fingerprint::Fingerprinter::build()?.object(),
+        "firewall" => firewall::Firewall::build()?.object(),
+        "iotop" => iotop::Iotop::build()?.object(),
+        "knock" => knock::Knock::build()?.object(),
+        "load_balancer" => load_balancer::LoadBalancer::build()?.object(),
+        "mallocs" => mallocs::Mallocs::build()?.object(),
+        "open_files" => open_files::OpenFiles::build(None)?.object(),
+        "opensnoop" => opensnoop::Opensnoop::build()?.object(),
+        "packet_counter" => packet_counter::PacketCounter::build()?.object(),
+        "port_forward" => port_forward::PortForward::build()?.object(),
+        "profiler" => profiler::Profiler::build()?.object(),
+        "rate_limiter" => rate_limiter::RateLimiter::build(1000, 50, &[22])?.object(),
+        "read_latency" => read_latency::ReadLatency::build()?.object(),
+        "replies" => replies::Replies::build()?.object(),
+        "runqlat" => runqlat::Runqlat::build()?.object(),
+        "server_names" => server_names::ServerNames::build()?.object(),
+        "socket_echo" => socket_echo::SocketEcho::build()?.object(),
+        "sslsniff" => sslsniff::Sslsniff::build()?.object(),
+        "syn_cookies" => syn_cookies::SynCookies::build()?.object(),
+        "syn_flood" => syn_flood::SynFlood::build()?.object(),
+        "tasks" => tasks::Tasks::build()?.object(),
+        "tcp_lifetime" => tcp_lifetime::TcpLifetime::build()?.object(),
+        "tcpconnect" => tcpconnect::Tcpconnect::build()?.object(),
         _ => return Err(format!("name a tool: {}", NAMES.join(", ")).into()),
-    })
+    };
+    Ok(object.programs)
 }
 
 #[allow(dead_code)] // when a test includes this file
 fn main() -> Result<(), Box<dyn Error>> {
-    let programs = programs(&std::env::args().nth(1).unwrap_or_default())?;
-    let Some(file) = std::env::args_os().nth(2) else {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let [tool, flag, rest @ ..] = &arguments[..]
+        && flag == "--run"
+    {
+        return loaders::run(tool, rest);
+    }
+    let programs = programs(arguments.first().map_or("", String::as_str))?;
+    let Some(file) = arguments.get(1) else {
         for program in &programs {
             println!(
                 "{}:\n{}",

@@ -2,12 +2,15 @@
 //! map leaves by the same socket. A server puts the sockets that it accepts into the map, and attaches
 //! the program to it.
 
-use bpf_asm::lang::*;
+#[bpf_asm::tool(SocketEcho)]
+pub(crate) mod bpf {
+    use bpf_asm::lang::*;
 
-/// The sockets by the port of the other side.
-const SOCKETS: SockHash<u32> = SockHash::new("sockets", 1024);
+    /// The sockets by the port of the other side.
+    pub(crate) const SOCKETS: SockHash<u32> = SockHash::new("sockets", 1024);
 
-#[program(SkSkb::Verdict)]
-pub(crate) fn socket_echo(ctx: &Ctx<SkSkb>) -> u32 {
-    SOCKETS.redirect_to(ctx, &ctx.remote_port().get(), 0)
+    #[program(SkSkb::Verdict)]
+    pub(crate) fn socket_echo(ctx: &Ctx<SkSkb>) -> u32 {
+        SOCKETS.redirect_to(ctx, &ctx.remote_port().get(), 0)
+    }
 }

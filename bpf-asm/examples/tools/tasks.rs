@@ -3,34 +3,37 @@
 
 #![allow(non_camel_case_types)]
 
-use bpf_asm::lang::*;
+#[bpf_asm::tool(Tasks)]
+pub(crate) mod bpf {
+    use bpf_asm::lang::*;
 
-#[derive(Kernel)]
-struct task_struct {
-    pid: u32,
-    tgid: u32,
-    comm: [u8; 16],
-    real_parent: &'static task_struct,
-}
+    #[derive(Kernel)]
+    struct task_struct {
+        pid: u32,
+        tgid: u32,
+        comm: [u8; 16],
+        real_parent: &'static task_struct,
+    }
 
-#[derive(Clone, Copy, Data)]
-#[repr(C)]
-struct Row {
-    process: u32,
-    parent: u32,
-    name: [u8; 16],
-}
+    #[derive(Clone, Copy, Data)]
+    #[repr(C)]
+    pub(crate) struct Row {
+        pub(crate) process: u32,
+        pub(crate) parent: u32,
+        pub(crate) name: [u8; 16],
+    }
 
-#[program(Iter("task"))]
-pub(crate) fn tasks(ctx: &Ctx<Iter>) {
-    let task = ctx.object::<task_struct>(1)?;
-    let process = task.tgid;
-    // Each process has a row, and its other threads have none.
-    if process == task.pid {
-        ctx.output(&Row {
-            process,
-            parent: task.real_parent.tgid,
-            name: task.comm,
-        });
+    #[program(Iter("task"))]
+    pub(crate) fn tasks(ctx: &Ctx<Iter>) {
+        let task = ctx.object::<task_struct>(1)?;
+        let process = task.tgid;
+        // Each process has a row, and its other threads have none.
+        if process == task.pid {
+            ctx.output(&Row {
+                process,
+                parent: task.real_parent.tgid,
+                name: task.comm,
+            });
+        }
     }
 }

@@ -16,19 +16,19 @@ pub(crate) fn pairs() -> Vec<Pair> {
     };
     vec![
         Pair {
-            program: packet_counter::packet_counter().unwrap(),
+            program: packet_counter::bpf::packet_counter().unwrap(),
             source: "packet_counter.c",
             fill: |_| (),
             frame: udp.bytes(),
         },
         Pair {
-            program: firewall::lpm_firewall().unwrap(),
+            program: firewall::bpf::lpm_firewall().unwrap(),
             source: "lpm_firewall.c",
             fill: block,
             frame: udp.bytes(),
         },
         Pair {
-            program: load_balancer::load_balancer().unwrap(),
+            program: load_balancer::bpf::load_balancer().unwrap(),
             source: "load_balancer.c",
             fill: serve,
             // Each run makes the packet longer until there is no room. So this measures the look-up
@@ -36,13 +36,13 @@ pub(crate) fn pairs() -> Vec<Pair> {
             frame: udp.bytes(),
         },
         Pair {
-            program: syn_flood::syn_flood().unwrap(),
+            program: syn_flood::bpf::syn_flood().unwrap(),
             source: "syn_flood.c",
             fill: |_| (),
             frame: syn.bytes(),
         },
         Pair {
-            program: echo::echo().unwrap(),
+            program: echo::bpf::echo().unwrap(),
             source: "echo.c",
             fill: |_| (),
             frame: Frame {
@@ -69,7 +69,7 @@ fn serve(ebpf: &mut Ebpf) {
     let mut servers = Array::<_, [u8; 16]>::try_from(map).unwrap();
     for number in 0..16u8 {
         let server = [172, 16, 0, number, 10, 0, 0, 1, 2, 0, 0, 0, 1, number, 0, 0];
-        let index = 3 * load_balancer::SERVERS_EACH + u32::from(number);
+        let index = 3 * load_balancer::bpf::SERVERS_EACH + u32::from(number);
         servers.set(index, server, 0).unwrap();
     }
 }

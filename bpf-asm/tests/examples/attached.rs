@@ -4,39 +4,28 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use aya::Ebpf;
-use aya::maps::{Array, HashMap, RingBuf, SockHash, StackTraceMap};
-use aya::programs::perf_event::{PerfEventConfig, PerfEventScope, SamplePolicy, SoftwareEvent};
-use aya::programs::tc::TcAttachType;
-use aya::programs::uprobe::UProbeScope;
-use aya::programs::{
-    BtfTracePoint, CgroupAttachMode, CgroupSockAddr, FEntry, FExit, Iter, PerfEvent, ProgramError,
-    SchedClassifier, SkSkb, UProbe, Xdp, XdpMode,
-};
+use bpf_asm::lang::Data;
+use bpf_asm::loader::{Built, ToolError};
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use electrode_testkit::{require_root, skip};
 
 use crate::hooks::load::probed;
-use crate::loader::{BTF, load_object};
+use crate::loader::load_object;
 use crate::tools::{
-    connections, fingerprint, iotop, mallocs, profiler, programs, socket_echo, tasks, tcp_lifetime,
+    block_latency, connections, fingerprint, iotop, mallocs, profiler, read_latency, replies,
+    socket_echo, tasks, tcp_lifetime,
 };
 
-/// The program as aya loads it; None without root, or if the kernel was built without its hook.
-pub(crate) fn loaded(program: Program) -> Option<Ebpf> {
-    all_loaded(vec![program])
-}
-
-/// The same for programs that share their maps.
-fn all_loaded(programs: Vec<Program>) -> Option<Ebpf> {
+/// Whether this is root, on a kernel that was built with the hooks of these programs.
+fn has_hooks(programs: &[Program]) -> bool {
     if !require_root() {
-        return None;
+        return false;
     }
     let kinds: Vec<_> = programs.iter().map(|program| program.kind).collect();
     let target = probed(&kinds, None);
@@ -44,32 +33,46 @@ fn all_loaded(programs: Vec<Program>) -> Option<Ebpf> {
     if let Some(program) = programs.iter().find(lacking) {
         let section = program.section();
         skip(&format!("this kernel takes no `{section}`"));
-        return None;
+        return false;
     }
-    let object = programs
-        .into_iter()
-        .fold(Object::new("GPL"), Object::program);
-    Some(load_object(&object.to_elf().unwrap()).unwrap())
+    true
+}
+
+/// The program as aya loads it; None without root, or if the kernel was built without its hook.
+pub(crate) fn loaded(program: Program) -> Option<Ebpf> {
+    let object = Object::new("GPL").program(program);
+    has_hooks(&object.programs).then(|| load_object(&object.to_elf().unwrap()).unwrap())
+}
+
+/// The same for a tool.
+#[track_caller]
+pub(crate) fn loaded_tool<T>(built: Result<Built<T>, ToolError>) -> Option<T> {
+    let built = built.unwrap();
+    has_hooks(&built.object().programs).then(|| built.load().unwrap())
+}
+
+/// The bytes of an example's struct as numbers.
+fn words<T: Data>(data: &impl Data) -> T {
+    T::from_bytes(&data.to_bytes()).unwrap()
 }
 
 #[test]
 fn tasks_lists_this_process_with_its_parent_and_name() {
-    let Some(mut ebpf) = loaded(tasks::tasks().unwrap()) else {
+    let Some(tool) = loaded_tool(tasks::Tasks::build()) else {
         return;
     };
-    let program: &mut Iter = ebpf.program_mut("tasks").unwrap().try_into().unwrap();
-    program.load("task", &BTF).unwrap();
-    let link = program.attach().unwrap();
-    let mut file = program.take_link(link).unwrap().into_file().unwrap();
-    let mut rows = Vec::new();
-    file.read_to_end(&mut rows).unwrap();
-    let (rows, rest) = rows.as_chunks::<24>();
-    assert!(rest.is_empty());
-    let own = std::process::id().to_ne_bytes();
-    let row = rows.iter().find(|row| row[..4] == own).unwrap();
-    assert_eq!(row[4..8], std::os::unix::process::parent_id().to_ne_bytes());
+    let rows = tool.tasks.read::<tasks::bpf::Row>().unwrap();
+    let row = rows
+        .iter()
+        .find(|row| row.process == std::process::id())
+        .unwrap();
+    assert_eq!(row.parent, std::os::unix::process::parent_id());
     let name = std::fs::read_to_string("/proc/self/comm").unwrap();
-    assert!(row[8..].starts_with(name.trim().as_bytes()), "{row:?}");
+    assert!(
+        row.name.starts_with(name.trim().as_bytes()),
+        "{:?}",
+        row.name
+    );
 }
 
 /// A control group that is removed with this value.
@@ -93,19 +96,21 @@ fn connections_reports_who_connects_to_what() {
     let group = Group(groups.join(name));
     std::fs::create_dir(&group.0).unwrap();
 
-    let Some(mut ebpf) = loaded(connections::connect().unwrap()) else {
+    let Some(mut tool) = loaded_tool(connections::Connections::build()) else {
         return;
     };
-    let program: &mut CgroupSockAddr = ebpf.program_mut("connect").unwrap().try_into().unwrap();
-    program.load().unwrap();
-    let folder = File::open(&group.0).unwrap();
-    program.attach(folder, CgroupAttachMode::Single).unwrap();
-    let mut events = RingBuf::try_from(ebpf.map_mut("connections").unwrap()).unwrap();
+    tool.connect.attach(&group.0).unwrap();
+    let mut next = || {
+        tool.connections
+            .receive()
+            .unwrap()
+            .map(|event| event.to_bytes())
+    };
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     TcpStream::connect(("127.0.0.1", port)).unwrap();
-    assert!(events.next().is_none(), "this process is in no such group");
+    assert!(next().is_none(), "this process is in no such group");
     let script = "echo $$ > \"$0/cgroup.procs\"; exec 3<>\"/dev/tcp/127.0.0.1/$1\"; echo $$";
     let mut bash = Command::new("bash");
     bash.args(["-c", script])
@@ -123,28 +128,21 @@ fn connections_reports_who_connects_to_what() {
     expected.extend(port.to_be_bytes());
     expected.extend([0; 6]);
     expected.extend(b"bash\0\0\0\0\0\0\0\0\0\0\0\0");
-    assert_eq!(*events.next().unwrap(), expected);
-    assert!(events.next().is_none());
+    assert_eq!(next().unwrap(), expected);
+    assert!(next().is_none());
 }
 
 #[test]
 fn socket_echo_answers_while_its_process_sleeps() {
-    let Some(mut ebpf) = loaded(socket_echo::socket_echo().unwrap()) else {
+    let Some(mut tool) = loaded_tool(socket_echo::SocketEcho::build()) else {
         return;
     };
-    let sockets: SockHash<_, u32> = ebpf.map("sockets").unwrap().try_into().unwrap();
-    let fd = sockets.fd().try_clone().unwrap();
-    let program: &mut SkSkb = ebpf.program_mut("socket_echo").unwrap().try_into().unwrap();
-    program.load().unwrap();
-    program.attach(&fd).unwrap();
+    tool.socket_echo.attach(&tool.sockets).unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (accepted, peer) = listener.accept().unwrap();
-    let mut sockets: SockHash<_, u32> = ebpf.map_mut("sockets").unwrap().try_into().unwrap();
-    sockets
-        .insert(u32::from(peer.port()), accepted.as_raw_fd(), 0)
-        .unwrap();
+    tool.sockets.insert(&peer.port().into(), &accepted).unwrap();
     client
         .set_read_timeout(Some(Duration::from_secs(10)))
         .unwrap();
@@ -158,13 +156,10 @@ fn socket_echo_answers_while_its_process_sleeps() {
 
 #[test]
 fn tcp_lifetime_reports_both_ends_of_a_connection() {
-    let Some(mut ebpf) = loaded(tcp_lifetime::tcp_lifetime().unwrap()) else {
+    let Some(mut tool) = loaded_tool(tcp_lifetime::TcpLifetime::build()) else {
         return;
     };
-    let program = ebpf.program_mut("tcp_lifetime").unwrap();
-    let program: &mut BtfTracePoint = program.try_into().unwrap();
-    program.load("inet_sock_set_state", &BTF).unwrap();
-    program.attach().unwrap();
+    tool.attach().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let (server, peer) = listener.accept().unwrap();
@@ -173,15 +168,18 @@ fn tcp_lifetime_reports_both_ends_of_a_connection() {
     drop((client, server));
 
     // Other connections of the machine may end at the same time.
-    let mut lifetimes = RingBuf::try_from(ebpf.map_mut("lifetimes").unwrap()).unwrap();
     let mut ends = [(port, peer.port()), (peer.port(), port)].to_vec();
     let begun = Instant::now();
     while !ends.is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(20), "{ends:?}");
-        let Some(event) = lifetimes.next() else {
-            std::thread::sleep(Duration::from_millis(1));
+        let Some(event) = tool
+            .lifetimes
+            .receive_timeout(Duration::from_secs(1))
+            .unwrap()
+        else {
             continue;
         };
+        let event = event.to_bytes();
         let nanoseconds = u64::from_ne_bytes(event[..8].try_into().unwrap());
         let local = u16::from_ne_bytes([event[8], event[9]]);
         let remote = u16::from_be_bytes([event[10], event[11]]);
@@ -194,60 +192,38 @@ fn tcp_lifetime_reports_both_ends_of_a_connection() {
 
 #[test]
 fn profiler_counts_where_this_process_computes() {
-    let Some(mut ebpf) = loaded(profiler::profiler().unwrap()) else {
+    let Some(tool) = loaded_tool(profiler::Profiler::build()) else {
         return;
     };
-    let program: &mut PerfEvent = ebpf.program_mut("profiler").unwrap().try_into().unwrap();
-    program.load().unwrap();
-    let clock = PerfEventConfig::Software(SoftwareEvent::CpuClock);
-    let here = PerfEventScope::CallingProcess { cpu: None };
-    program
-        .attach(clock, here, SamplePolicy::Frequency(1000), false)
-        .unwrap();
-    let samples: HashMap<_, [u32; 6], u64> = ebpf.map("samples").unwrap().try_into().unwrap();
-    let stacks = StackTraceMap::try_from(ebpf.map("stacks").unwrap()).unwrap();
-    let begun = Instant::now();
-    let found = loop {
-        let seen: Vec<([u32; 6], u64)> = samples.iter().map(Result::unwrap).collect();
-        let stack = seen
-            .iter()
-            .find(|([.., stack], _)| stack.cast_signed() >= 0);
-        if let Some(stack) = stack {
-            break *stack;
-        }
-        assert!(
-            begun.elapsed() < Duration::from_secs(20),
-            "no sample: {seen:?}"
-        );
-    };
-    let ([name, .., stack], count) = found;
+    tool.profiler.attach(1000).unwrap();
     let own = std::fs::read("/proc/thread-self/comm").unwrap();
-    assert_eq!(name.to_ne_bytes(), own[..4]);
-    assert!(count > 0);
-    assert!(!stacks.get(&stack, 0).unwrap().frames().is_empty());
+    let begun = Instant::now();
+    let stack = loop {
+        let samples = tool.samples.keys().unwrap();
+        let mut own = samples.iter().filter(|sample| sample.name[..4] == own[..4]);
+        if let Some(sample) = own.find(|sample| sample.user.0.cast_signed() >= 0) {
+            break sample.user.0;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(20), "no sample");
+    };
+    assert!(!tool.stacks.get(stack).unwrap().unwrap().is_empty());
 }
 
 #[test]
 fn read_latency_counts_reads() {
-    let Some(mut ebpf) = all_loaded(programs("read_latency").unwrap()) else {
+    let Some(tool) = loaded_tool(read_latency::ReadLatency::build()) else {
         return;
     };
-    let begins: &mut FEntry = ebpf.program_mut("read_begins").unwrap().try_into().unwrap();
-    begins.load("vfs_read", &BTF).unwrap();
-    begins.attach().unwrap();
-    let ends: &mut FExit = ebpf.program_mut("read_ends").unwrap().try_into().unwrap();
-    ends.load("vfs_read", &BTF).unwrap();
-    ends.attach().unwrap();
+    tool.attach().unwrap();
     for _ in 0..100 {
         File::open("/dev/zero")
             .unwrap()
             .read_exact(&mut [0; 64])
             .unwrap();
     }
-    let reads: Array<_, u64> = ebpf.map("reads").unwrap().try_into().unwrap();
-    let reads: Vec<u64> = reads.iter().map(Result::unwrap).collect();
+    let reads = tool.reads.entries().unwrap();
     // No read takes less than 32 ns or more than a minute.
-    let likely: u64 = reads[6..37].iter().sum();
+    let likely: u64 = reads[6..37].iter().map(|(_, count)| count).sum();
     assert!(likely >= 100, "{reads:?}");
 }
 
@@ -272,22 +248,17 @@ fn written_to_disk(bytes: usize) -> Option<()> {
 
 #[test]
 fn block_latency_counts_writes_to_the_disk() {
-    let Some(mut ebpf) = all_loaded(programs("block_latency").unwrap()) else {
+    let Some(tool) = loaded_tool(block_latency::BlockLatency::build()) else {
         return;
     };
-    for (name, tracepoint) in [
-        ("request_begins", "block_rq_issue"),
-        ("request_ends", "block_rq_complete"),
-    ] {
-        let program: &mut BtfTracePoint = ebpf.program_mut(name).unwrap().try_into().unwrap();
-        program.load(tracepoint, &BTF).unwrap();
-        program.attach().unwrap();
-    }
+    tool.attach().unwrap();
     if written_to_disk(1 << 20).is_none() {
         return;
     }
-    let requests: HashMap<_, [u32; 2], u64> = ebpf.map("requests").unwrap().try_into().unwrap();
-    let requests: Vec<([u32; 2], u64)> = requests.iter().map(Result::unwrap).collect();
+    let requests = tool.requests.entries().unwrap().into_iter();
+    let requests: Vec<_> = requests
+        .map(|(bucket, count)| (words(&bucket), count))
+        .collect();
     let is_write = |([operation, bits], count): &([u32; 2], u64)| {
         *operation == 1 && (10..40).contains(bits) && *count > 0
     };
@@ -300,26 +271,24 @@ mod exclusive {
 
     #[test]
     fn iotop_knows_how_much_this_process_wrote() {
-        let Some(mut ebpf) = loaded(iotop::iotop().unwrap()) else {
+        let built = iotop::Iotop::build().unwrap();
+        if !has_hooks(&built.object().programs) {
             return;
-        };
-        let program: &mut BtfTracePoint = ebpf.program_mut("iotop").unwrap().try_into().unwrap();
-        match program.load("block_bio_queue", &BTF) {
+        }
+        let tool = match built.load() {
             // The log names the type of the argument that the program takes for a `bio`.
-            Err(ProgramError::LoadError { verifier_log, .. })
-                if verifier_log.to_string().contains("'request_queue'") =>
-            {
+            Err(error) if error.to_string().contains("request_queue") => {
                 skip("this kernel is older than 5.11: `block_bio_queue` begins with the queue");
                 return;
             }
             loaded => loaded.unwrap(),
-        }
-        program.attach().unwrap();
+        };
+        tool.attach().unwrap();
         if written_to_disk(1 << 20).is_none() {
             return;
         }
-        let traffic: HashMap<_, u32, [u64; 4]> = ebpf.map("traffic").unwrap().try_into().unwrap();
-        let [name, _, _, written] = traffic.get(&std::process::id(), 0).unwrap();
+        let traffic = tool.traffic.get(&std::process::id()).unwrap().unwrap();
+        let [name, _, _, written]: [u64; 4] = words(&traffic);
         // Tests run in threads that have their names.
         assert!(name.to_ne_bytes().starts_with(b"example"), "{name:x}");
         assert!(written >= 1 << 20, "{written}");
@@ -329,28 +298,25 @@ mod exclusive {
 #[test]
 fn mallocs_counts_the_bytes_of_a_call_stack() {
     const BYTES: usize = 123_457;
-    let Some(mut ebpf) = loaded(mallocs::mallocs().unwrap()) else {
+    let Some(tool) = loaded_tool(mallocs::Mallocs::build()) else {
         return;
     };
-    let program: &mut UProbe = ebpf.program_mut("mallocs").unwrap().try_into().unwrap();
-    program.load().unwrap();
-    let attached = program.attach("malloc", "libc.so.6", UProbeScope::CallingProcess);
-    attached.unwrap();
+    let process = Some(std::process::id());
+    tool.mallocs
+        .attach_to("libc.so.6", "malloc", process)
+        .unwrap();
     for _ in 0..10 {
         std::hint::black_box(Vec::<u8>::with_capacity(BYTES));
     }
-    let map = ebpf.map("allocated").unwrap();
-    let allocated: HashMap<_, [u32; 2], [u64; 2]> = map.try_into().unwrap();
-    let allocated: Vec<([u32; 2], [u64; 2])> = allocated.iter().map(Result::unwrap).collect();
-    let is_here = |([process, stack], [calls, bytes]): &&([u32; 2], [u64; 2])| {
-        *process == std::process::id()
-            && stack.cast_signed() >= 0
-            && *calls >= 10
-            && *bytes >= 10 * BYTES as u64
-    };
-    let ([_, stack], _) = allocated.iter().find(is_here).expect("the loop above");
-    let stacks = StackTraceMap::try_from(ebpf.map("stacks").unwrap()).unwrap();
-    assert!(!stacks.get(stack, 0).unwrap().frames().is_empty());
+    let mut allocated = tool.allocated.entries().unwrap().into_iter();
+    let here = allocated.find(|(caller, allocated)| {
+        caller.process == std::process::id()
+            && caller.stack.cast_signed() >= 0
+            && allocated.calls >= 10
+            && allocated.bytes >= 10 * BYTES as u64
+    });
+    let (caller, _) = here.expect("the loop above");
+    assert!(!tool.stacks.get(caller.stack).unwrap().unwrap().is_empty());
 }
 
 /// Runs `test` in a network of its own, which has only a loopback device.
@@ -373,17 +339,18 @@ pub(crate) fn in_own_network(test: impl FnOnce() + Send) {
 
 #[test]
 fn fingerprint_recognises_this_kernel() {
-    let Some(mut ebpf) = loaded(fingerprint::fingerprint().unwrap()) else {
+    if !require_root() {
         return;
-    };
+    }
     in_own_network(|| {
-        let program: &mut Xdp = ebpf.program_mut("fingerprint").unwrap().try_into().unwrap();
-        program.load().unwrap();
-        program.attach("lo", XdpMode::Skb).unwrap();
+        let Some(tool) = loaded_tool(fingerprint::Fingerprinter::build()) else {
+            return;
+        };
+        tool.fingerprint.attach("lo").unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let hosts: HashMap<_, [u8; 4], [u64; 2]> = ebpf.map("hosts").unwrap().try_into().unwrap();
-        let [options, rest] = hosts.get(&[127, 0, 0, 1], 0).unwrap();
+        let host = tool.hosts.get(&u32::from_ne_bytes([127, 0, 0, 1])).unwrap();
+        let [options, rest]: [u64; 2] = words(&host.unwrap());
         assert_eq!(options, 0x24813);
         assert_eq!(rest.to_ne_bytes()[5], 64, "the first hop has the whole TTL");
     });
@@ -391,20 +358,15 @@ fn fingerprint_recognises_this_kernel() {
 
 #[test]
 fn replies_guards_both_ways_of_an_interface() {
-    let Some(mut ebpf) = all_loaded(programs("replies").unwrap()) else {
+    if !require_root() {
         return;
-    };
+    }
     in_own_network(|| {
-        // Kernels before 6.6 need this queueing discipline.
-        aya::programs::tc::qdisc_add_clsact("lo").unwrap();
-        for (name, side) in [
-            ("remember", TcAttachType::Egress),
-            ("admit", TcAttachType::Ingress),
-        ] {
-            let program: &mut SchedClassifier = ebpf.program_mut(name).unwrap().try_into().unwrap();
-            program.load().unwrap();
-            program.attach("lo", side).unwrap();
-        }
+        let Some(tool) = loaded_tool(replies::Replies::build()) else {
+            return;
+        };
+        tool.remember.attach_egress("lo").unwrap();
+        tool.admit.attach_ingress("lo").unwrap();
         let [one, other] = [(); 2].map(|()| {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket

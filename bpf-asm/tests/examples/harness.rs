@@ -12,7 +12,7 @@ use crate::tools::{
 
 #[test]
 fn packet_counter_counts_by_protocol() {
-    let harness = Harness::new([packet_counter::packet_counter().unwrap()]).unwrap();
+    let harness = Harness::new([packet_counter::bpf::packet_counter().unwrap()]).unwrap();
     for (protocol, times) in [(UDP, 3), (TCP, 2)] {
         for _ in 0..times {
             let frame = Frame::new(protocol, [10, 0, 0, 2]).bytes();
@@ -33,7 +33,7 @@ fn packet_counter_counts_by_protocol() {
 
 #[test]
 fn lpm_firewall_drops_what_lies_in_a_blocked_network_and_counts_it() {
-    let harness = Harness::new([firewall::lpm_firewall().unwrap()]).unwrap();
+    let harness = Harness::new([firewall::bpf::lpm_firewall().unwrap()]).unwrap();
     let blocked = harness.map("blocked").unwrap();
     let key = [24u32.to_ne_bytes(), [192, 0, 2, 0]].concat();
     blocked.update(&key, &0u64.to_ne_bytes()).unwrap();
@@ -61,12 +61,12 @@ pub(crate) fn server(number: u8) -> [u8; 16] {
 
 #[test]
 fn load_balancer_sends_each_flow_to_one_server_and_flows_to_all() {
-    let harness = Harness::new([load_balancer::load_balancer().unwrap()]).unwrap();
+    let harness = Harness::new([load_balancer::bpf::load_balancer().unwrap()]).unwrap();
     let services = harness.map("services").unwrap();
     services.update(&service(), &3u32.to_ne_bytes()).unwrap();
     let servers = harness.map("servers").unwrap();
     for number in 0..16u8 {
-        let index = 3 * load_balancer::SERVERS_EACH + u32::from(number);
+        let index = 3 * load_balancer::bpf::SERVERS_EACH + u32::from(number);
         servers
             .update(&index.to_ne_bytes(), &server(number))
             .unwrap();
@@ -110,7 +110,7 @@ fn load_balancer_sends_each_flow_to_one_server_and_flows_to_all() {
 
 #[test]
 fn syn_flood_reports_a_source_once_and_drops_it_from_then_on() {
-    let harness = Harness::new([syn_flood::syn_flood().unwrap()]).unwrap();
+    let harness = Harness::new([syn_flood::bpf::syn_flood().unwrap()]).unwrap();
     let syn = |source| Frame {
         flags: 0x02,
         ..Frame::new(TCP, source)
@@ -133,7 +133,7 @@ fn syn_flood_reports_a_source_once_and_drops_it_from_then_on() {
 
 #[test]
 fn knock_opens_the_door_after_three_knocks_in_order() {
-    let harness = Harness::new([knock::knock().unwrap()]).unwrap();
+    let harness = Harness::new([knock::bpf::knock().unwrap()]).unwrap();
     let send = |protocol, source, port| {
         let frame = Frame {
             ports: [5000, port],
@@ -160,7 +160,7 @@ fn knock_opens_the_door_after_three_knocks_in_order() {
 
 #[test]
 fn echo_sends_a_datagram_back_where_it_came_from() {
-    let harness = Harness::new([echo::echo().unwrap()]).unwrap();
+    let harness = Harness::new([echo::bpf::echo().unwrap()]).unwrap();
     let asked = Frame {
         ports: [5000, 7],
         ..Frame::new(UDP, [10, 0, 0, 2])
@@ -201,7 +201,7 @@ pub(crate) const LINUX: &[u8] = &[
 
 #[test]
 fn fingerprint_keeps_the_order_of_the_options() {
-    let harness = Harness::new([fingerprint::fingerprint().unwrap()]).unwrap();
+    let harness = Harness::new([fingerprint::bpf::fingerprint().unwrap()]).unwrap();
     let windows = [2, 4, 0x05, 0xb4, 1, 3, 3, 8, 1, 1, 4, 2];
     // An option without a length, one that ends behind the packet, and none.
     let broken: [&[u8]; 3] = [&[2, 0, 0, 0], &[1, 1, 1, 3], &[]];
@@ -240,7 +240,7 @@ fn fingerprint_keeps_the_order_of_the_options() {
 
 #[test]
 fn dns_names_are_counted_whatever_their_letters_capitals_and_ends() {
-    let harness = Harness::new([dns_names::dns_names().unwrap()]).unwrap();
+    let harness = Harness::new([dns_names::bpf::dns_names().unwrap()]).unwrap();
     let long = [&[63][..], &[b'x'; 63], &[3], b"org", &[0]].concat();
     for labels in [
         &b"\x03www\x07example\x03org\0\0\x01\0\x01"[..],
@@ -301,7 +301,7 @@ fn replies_lets_in_only_what_was_asked_for() {
 
 #[test]
 fn connections_reports_the_process_and_the_address() {
-    let harness = Harness::new([connections::connect().unwrap()]).unwrap();
+    let harness = Harness::new([connections::bpf::connect().unwrap()]).unwrap();
     // `struct bpf_sock_addr`: the address is at 4, and the port at 24.
     let mut context = [0; 72];
     context[4..8].copy_from_slice(&[10, 0, 0, 2]);

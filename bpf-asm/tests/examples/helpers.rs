@@ -48,7 +48,7 @@ fn tcp_counter(name: &str) -> u64 {
 
 #[test]
 fn syn_cookies_connects_a_client_whose_syn_the_stack_never_sees() {
-    let Some(mut cookies) = loaded(syn_cookies::syn_cookies().unwrap()) else {
+    let Some(mut cookies) = loaded(syn_cookies::bpf::syn_cookies().unwrap()) else {
         return;
     };
     // A veth device receives frames from XDP_TX only if it has a program too.
@@ -103,7 +103,7 @@ fn events_of(process: u32, ebpf: &mut Ebpf) -> Vec<Vec<u8>> {
 #[test]
 fn open_files_lists_the_file_behind_a_link() {
     let own = std::process::id();
-    let Some(mut ebpf) = loaded(open_files::open_files(Some(own)).unwrap()) else {
+    let Some(mut ebpf) = loaded(open_files::bpf::open_files(Some(own)).unwrap()) else {
         return;
     };
     let directory = tempfile::tempdir().unwrap();
@@ -130,7 +130,8 @@ fn open_files_lists_the_file_behind_a_link() {
 
 #[test]
 fn events_of_command_lines_are_as_long_as_their_text() {
-    let Some(mut ebpf) = loaded(command_lines::command_lines(Some(std::process::id())).unwrap())
+    let Some(mut ebpf) =
+        loaded(command_lines::bpf::command_lines(Some(std::process::id())).unwrap())
     else {
         return;
     };

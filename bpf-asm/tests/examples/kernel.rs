@@ -78,48 +78,51 @@ fn put(map: &mut aya::maps::Map, key: &[u8], value: &[u8]) {
 
 #[test]
 fn packet_counter_answers_as_on_the_harness() {
-    agrees(packet_counter::packet_counter().unwrap(), &[]);
+    agrees(packet_counter::bpf::packet_counter().unwrap(), &[]);
 }
 
 #[test]
 fn lpm_firewall_answers_as_on_the_harness() {
     let key = [24u32.to_ne_bytes(), [192, 0, 2, 0]].concat();
     let entries = vec![(key, vec![0; 8])];
-    agrees(firewall::lpm_firewall().unwrap(), &[("blocked", entries)]);
+    agrees(
+        firewall::bpf::lpm_firewall().unwrap(),
+        &[("blocked", entries)],
+    );
 }
 
 #[test]
 fn load_balancer_answers_as_on_the_harness() {
     let services = vec![(service().to_vec(), vec![3, 0, 0, 0])];
     let servers = (0..16u8).map(|number| {
-        let index = 3 * load_balancer::SERVERS_EACH + u32::from(number);
+        let index = 3 * load_balancer::bpf::SERVERS_EACH + u32::from(number);
         (index.to_ne_bytes().to_vec(), server(number).to_vec())
     });
     let entries = [("services", services), ("servers", servers.collect())];
-    agrees(load_balancer::load_balancer().unwrap(), &entries);
+    agrees(load_balancer::bpf::load_balancer().unwrap(), &entries);
 }
 
 #[test]
 fn syn_flood_answers_as_on_the_harness() {
-    agrees(syn_flood::syn_flood().unwrap(), &[]);
+    agrees(syn_flood::bpf::syn_flood().unwrap(), &[]);
 }
 
 #[test]
 fn knock_answers_as_on_the_harness() {
-    agrees(knock::knock().unwrap(), &[]);
+    agrees(knock::bpf::knock().unwrap(), &[]);
 }
 
 #[test]
 fn echo_answers_as_on_the_harness() {
-    agrees(echo::echo().unwrap(), &[]);
+    agrees(echo::bpf::echo().unwrap(), &[]);
 }
 
 #[test]
 fn fingerprint_answers_as_on_the_harness() {
-    agrees(fingerprint::fingerprint().unwrap(), &[]);
+    agrees(fingerprint::bpf::fingerprint().unwrap(), &[]);
 }
 
 #[test]
 fn dns_names_answers_as_on_the_harness() {
-    agrees(dns_names::dns_names().unwrap(), &[]);
+    agrees(dns_names::bpf::dns_names().unwrap(), &[]);
 }

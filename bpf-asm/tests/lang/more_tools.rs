@@ -29,14 +29,14 @@ fn a_hello_is_dropped_only_with_its_whole_blocked_name() {
         ]
         .concat(),
     );
-    let (program, mut key) = (server_names::server_names().unwrap(), [0; 64]);
+    let (program, mut key) = (server_names::bpf::server_names().unwrap(), [0; 64]);
     key[..6].copy_from_slice(b"a.test");
     let harness = Harness::new([program.clone()]).unwrap();
     assert_eq!(
         harness.xdp("server_names", hello.clone()).unwrap().verdict,
         XDP_PASS
     );
-    server_names::BLOCKED
+    server_names::bpf::BLOCKED
         .open(&harness)
         .unwrap()
         .insert(&key, &0)
@@ -44,7 +44,7 @@ fn a_hello_is_dropped_only_with_its_whole_blocked_name() {
     let mut ebpf =
         electrode_testkit::require_root().then(|| crate::hooks::load::load(&program).unwrap());
     if let Some(ebpf) = &ebpf {
-        server_names::BLOCKED
+        server_names::bpf::BLOCKED
             .open(ebpf)
             .unwrap()
             .insert(&key, &0)
@@ -76,7 +76,7 @@ fn a_hello_is_dropped_only_with_its_whole_blocked_name() {
 
 #[test]
 fn sslsniff_reports_a_text_and_discards_the_record_of_an_unreadable_one() {
-    let harness = Harness::new([sslsniff::ssl_write().unwrap()]).unwrap();
+    let harness = Harness::new([sslsniff::bpf::ssl_write().unwrap()]).unwrap();
     for address in [0, 0x1000] {
         harness
             .run(
@@ -85,7 +85,7 @@ fn sslsniff_reports_a_text_and_discards_the_record_of_an_unreadable_one() {
             )
             .unwrap();
     }
-    let mut writes = Events::<sslsniff::Written>::new("ssl_writes", 1 << 20)
+    let mut writes = Events::<sslsniff::bpf::Written>::new("ssl_writes", 1 << 20)
         .open(&harness)
         .unwrap();
     let written = writes.receive().unwrap().unwrap();
@@ -94,18 +94,18 @@ fn sslsniff_reports_a_text_and_discards_the_record_of_an_unreadable_one() {
         (true, &b"GET /"[..])
     );
     assert_eq!(writes.receive_bytes().unwrap(), None);
-    loads(sslsniff::ssl_write());
+    loads(sslsniff::bpf::ssl_write());
 }
 
 #[test]
 fn port_forward_corrects_both_checksums() {
-    let harness = Harness::new([port_forward::port_forward().unwrap()]).unwrap();
-    let route = port_forward::Route {
+    let harness = Harness::new([port_forward::bpf::port_forward().unwrap()]).unwrap();
+    let route = port_forward::bpf::Route {
         address: [10, 0, 0, 1],
         interface: 1,
         next_hop: [2; 6],
     };
-    port_forward::ROUTES
+    port_forward::bpf::ROUTES
         .open(&harness)
         .unwrap()
         .insert(&Be16::new(53), &route)
@@ -116,17 +116,17 @@ fn port_forward_corrects_both_checksums() {
     packet[..6].fill(2);
     packet[24..].copy_from_slice(&[10, 19, 0, 0, 0, 0, 10, 0, 0, 1, 0, 9, 0, 53, 0, 8, 20, 29]);
     assert_eq!((outcome.verdict, outcome.packet), (TC_ACT_REDIRECT, packet));
-    loads(port_forward::port_forward());
+    loads(port_forward::bpf::port_forward());
 }
 
 #[test]
 fn drops_counts_a_datagram_that_a_socket_refuses() {
-    let Some(ebpf) = super::tools::attached("drops") else {
+    let Some(tool) = super::tools::attached(drops::Drops::build()) else {
         return;
     };
     let [sender, receiver] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
     receiver.connect(receiver.local_addr().unwrap()).unwrap();
-    let causes = drops::CAUSES.open(&ebpf).unwrap();
+    let causes = tool.causes;
     assert!((0..1000).any(|_| {
         sender
             .send_to(b"x", receiver.local_addr().unwrap())

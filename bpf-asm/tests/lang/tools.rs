@@ -2,21 +2,22 @@
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
+use std::ops::Deref;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-use aya::Ebpf;
-use aya::programs::Program as Loaded;
 use bpf_asm::btf::Reader;
 use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::EventInput;
 use bpf_asm::lang::{Data, XDP_DROP, XDP_PASS};
+use bpf_asm::loader::{Built, Tool, ToolError};
 use bpf_asm::object::Object;
 use bpf_asm::program::Program;
 use electrode_testkit::{require_root, skip};
 
+use crate::examples::attached::loaded_tool;
 use crate::examples::frames::{Frame, UDP};
 use crate::hooks::load::{load, probed};
-use crate::loader::{BTF, has_btf, load_object};
+use crate::loader::has_btf;
 use crate::tools::{execsnoop, filetop, opensnoop, programs, rate_limiter, runqlat, tcpconnect};
 
 /// Whether the kernel has the hook of these programs, and root may use it.
@@ -32,36 +33,14 @@ pub(super) fn can_load(programs: &[Program]) -> bool {
     has_hook
 }
 
-pub(super) fn attached(tool: &str) -> Option<Ebpf> {
-    let programs = programs(tool).unwrap();
-    if !can_load(&programs) {
-        return None;
-    }
-    let object = programs
-        .iter()
-        .cloned()
-        .fold(Object::new("GPL"), Object::program);
-    let mut ebpf = load_object(&object.to_elf().unwrap()).unwrap();
-    for program in &programs {
-        let target = program.attach.as_deref().unwrap();
-        match ebpf.program_mut(&program.main.name).unwrap() {
-            Loaded::BtfTracePoint(it) => {
-                it.load(target, &BTF).unwrap();
-                it.attach().unwrap();
-            }
-            Loaded::FEntry(it) => {
-                it.load(target, &BTF).unwrap();
-                it.attach().unwrap();
-            }
-            other => panic!("no tool attaches {other:?}"),
-        }
-    }
-    Some(ebpf)
+#[track_caller]
+pub(super) fn attached<T: Deref<Target = Tool>>(built: Result<Built<T>, ToolError>) -> Option<T> {
+    loaded_tool(built).inspect(|tool| tool.attach().unwrap())
 }
 
 #[test]
 fn the_rate_limiter_passes_a_burst_then_the_rate_and_always_the_exempt_ports() {
-    let program = rate_limiter::rate_limiter(10, 2, &[22]).unwrap();
+    let program = rate_limiter::bpf::rate_limiter(10, 2, &[22]).unwrap();
     super::run(program.clone(), &[&Frame::new(UDP, [10, 0, 0, 9]).bytes()]);
     let harness = Harness::new([program]).unwrap();
     let steps = [
@@ -103,7 +82,7 @@ fn opensnoop_reports_the_path_of_the_entry_with_the_result_of_the_exit() {
     harness
         .run("exit", event([2u64.wrapping_neg(), 0]))
         .unwrap();
-    let mut opens = opensnoop::OPENS.open(&harness).unwrap();
+    let mut opens = opensnoop::bpf::OPENS.open(&harness).unwrap();
     let open = opens.receive().unwrap().unwrap();
     assert_eq!((open.process, open.result), (7, -2));
     assert!(open.name.starts_with(b"cat\0") && open.path.starts_with(b"/etc/motd\0"));
@@ -117,13 +96,13 @@ fn opensnoop_reports_the_path_of_the_entry_with_the_result_of_the_exit() {
 
 #[test]
 fn runqlat_counts_wakeups() {
-    let Some(ebpf) = attached("runqlat") else {
+    let Some(tool) = attached(runqlat::Runqlat::build()) else {
         return;
     };
     for _ in 0..20 {
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
-    let waits = runqlat::WAITS.open(&ebpf).unwrap().entries().unwrap();
+    let waits = tool.waits.entries().unwrap();
     assert!(
         waits.iter().map(|(_, count)| count).sum::<u64>() >= 10,
         "{waits:?}"
@@ -132,10 +111,10 @@ fn runqlat_counts_wakeups() {
 
 #[test]
 fn tcpconnect_reports_the_address_and_the_port() {
-    let Some(ebpf) = attached("tcpconnect") else {
+    let Some(mut tool) = attached(tcpconnect::Tcpconnect::build()) else {
         return;
     };
-    let mut connects = tcpconnect::CONNECTS.open(&ebpf).unwrap();
+    let connects = &mut tool.connects;
     for (host, reported) in [("127.0.0.1", "::ffff:127.0.0.1"), ("::1", "::1")] {
         let Ok(listener) = TcpListener::bind((host, 0)) else {
             return skip(&format!("this kernel has no {host}"));
@@ -153,10 +132,10 @@ fn tcpconnect_reports_the_address_and_the_port() {
 
 #[test]
 fn execsnoop_reports_a_child_with_its_file() {
-    let Some(ebpf) = attached("execsnoop") else {
+    let Some(mut tool) = attached(execsnoop::Execsnoop::build()) else {
         return;
     };
-    let mut execs = execsnoop::EXECS.open(&ebpf).unwrap();
+    let execs = &mut tool.execs;
     let mut child = std::process::Command::new("/bin/sh")
         .args(["-c", ":"])
         .spawn()
@@ -170,14 +149,14 @@ fn execsnoop_reports_a_child_with_its_file() {
 
 #[test]
 fn filetop_sums_the_bytes_of_a_file() {
-    let Some(ebpf) = attached("filetop") else {
+    let Some(tool) = attached(filetop::Filetop::build()) else {
         return;
     };
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(&[0; 100]).unwrap();
     file.read_exact_at(&mut [0; 30], 0).unwrap();
     let own = (file.metadata().unwrap().ino(), std::process::id());
-    let entries = filetop::BYTES.open(&ebpf).unwrap().entries().unwrap();
+    let entries = tool.bytes.entries().unwrap();
     let mut entries = entries
         .iter()
         .filter(|(key, _)| (key.inode, key.process) == own);
