@@ -92,7 +92,7 @@ pub mod internal {
     pub use crate::builder::lang::bridge::{Lift, Lower};
     pub use crate::builder::lang::callee::{Callee, Item, Items, Receiver};
     pub use crate::builder::lang::hooks::build;
-    pub use crate::builder::lang::log::{message, printable};
+    pub use crate::builder::lang::log::{Printable, message, printable};
     pub use crate::builder::lang::rivals::{ProgramsRunTheBuiltInMethodSoRenameYours, rivalry};
     pub use crate::builder::lang::shadow::*;
     pub use crate::builder::lang::text::Text;

@@ -1,6 +1,7 @@
 //! Programs in ordinary Rust. `testing/bpf-oracle` compares their arithmetic and control flow with
 //! rustc's; these tests cover what has no native counterpart.
 
+mod advice;
 mod contexts;
 mod copies;
 mod errors;
@@ -13,6 +14,7 @@ mod maps;
 mod meaning;
 mod more_tools;
 mod paths;
+mod stack;
 mod structs;
 mod sums;
 mod timers;

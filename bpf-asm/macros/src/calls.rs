@@ -65,7 +65,20 @@ impl Translator {
                 return both(quote_spanned!(at=> #slot.#to(#function(#shadow))), tree);
             }
         }
-        if name.starts_with(char::is_uppercase) && !name.contains('_') {
+        let is_constructor = name.starts_with(char::is_uppercase) && !name.contains('_');
+        if is_constructor
+            && !name.contains(char::is_lowercase)
+            && !owner.starts_with(char::is_uppercase)
+        {
+            // Only the result's type shows whether `MIN` is a function or a struct.
+            let (shadows, trees) = self.exprs(&call.args)?;
+            let (slot, item) = self.slot(span, |slot| quote_spanned!(at=> #slot.callee()));
+            return both(
+                quote_spanned!(at=> #slot.method(#function(#(#shadows),*))),
+                quote!(E::CallOrStruct(#item, #name, &[#(#trees),*])),
+            );
+        }
+        if is_constructor {
             // rustc takes this form only for a struct or a variant.
             let fields = call
                 .args

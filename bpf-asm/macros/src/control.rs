@@ -6,12 +6,21 @@ use syn::spanned::Spanned;
 use syn::{
     Attribute, Block, Expr, ExprForLoop, ExprMatch, ExprTry, ExprWhile, Lifetime, Local, Pat,
 };
-use syn::{Result, Stmt};
+use syn::{Item, Result, Stmt, Type};
 
 use crate::expression::both;
 use crate::item::check_declared;
 use crate::pattern::has_inner_alternatives;
 use crate::translator::{Both, Label, Owner, Translator, generated, internal, refuse, unzip};
+
+/// The pattern of a `let`, and its type if it has one.
+fn annotated(pattern: &Pat) -> Result<(&Pat, Option<&Type>)> {
+    let Pat::Type(typed) = pattern else {
+        return Ok((pattern, None));
+    };
+    check_declared(&typed.ty)?;
+    Ok((&typed.pat, Some(&typed.ty)))
+}
 
 impl Translator {
     pub(crate) fn control(&mut self, expr: &Expr, span: Span) -> Result<Both> {
@@ -129,8 +138,14 @@ impl Translator {
     }
 
     pub(crate) fn block(&mut self, block: &Block) -> Result<Both> {
+        let constants = block.stmts.iter().filter_map(|statement| match statement {
+            Stmt::Item(Item::Const(constant)) => Some(constant.clone()),
+            _ => None,
+        });
+        self.constants.push(constants.collect());
         let all: Result<Vec<Both>> =
             self.scoped(|this| block.stmts.iter().map(|it| this.statement(it)).collect());
+        self.constants.pop();
         let (shadows, mut trees) = unzip(all?);
         let has_value = match block.stmts.last() {
             Some(Stmt::Expr(_, semicolon)) => semicolon.is_none(),
@@ -153,6 +168,16 @@ impl Translator {
                 let both = self.on_line(it.mac.path.span(), |this| this.invocation(&it.mac))?;
                 (both, &it.semi_token)
             }
+            Stmt::Item(Item::Const(constant)) => {
+                if self.variable(&constant.ident).is_some() {
+                    return refuse(
+                        &constant.ident,
+                        "this constant would hide a variable: choose another name",
+                    );
+                }
+                // The shadow doesn't name a constant that only code of build time uses.
+                return both(quote!(#[allow(dead_code)] #constant), quote!(E::Tuple(&[])));
+            }
             Stmt::Item(it) => return refuse(it, "declare this outside of the function"),
         };
         both(quote!(#shadow #semicolon), tree)
@@ -160,10 +185,7 @@ impl Translator {
 
     fn local(&mut self, local: &Local) -> Result<Both> {
         let Some(init) = &local.init else {
-            return refuse(
-                local,
-                "a variable needs its value here: `let x = if .. { a } else { b };`",
-            );
+            return self.declaration(local);
         };
         let value = self.expr(&init.expr)?;
         let (other, otherwise) = match &init.diverge {
@@ -173,19 +195,41 @@ impl Translator {
             }
             None => (quote!(), quote!(None)),
         };
-        let (pattern, ty) = match &local.pat {
-            Pat::Type(it) => {
-                check_declared(&it.ty)?;
-                (&*it.pat, Some(&it.ty))
-            }
-            other => (other, None),
-        };
+        let (pattern, ty) = annotated(&local.pat)?;
         let (pattern, types) = self.typed_pattern(pattern)?;
         let (let_, semicolon, ty) = (local.let_token, local.semi_token, ty.into_iter());
         let ([a, b], [x, y]) = ([pattern.shadow, value.shadow], [pattern.tree, value.tree]);
         both(
             quote!(#let_ #a #(: #ty)* = #b #other #semicolon #types),
             quote!(E::Let(&#x, &#y, #otherwise)),
+        )
+    }
+
+    /// A `let` without a value.
+    fn declaration(&mut self, local: &Local) -> Result<Both> {
+        let (pattern, ty) = annotated(&local.pat)?;
+        let name = match pattern {
+            Pat::Ident(name) if name.by_ref.is_none() && name.subpat.is_none() => name,
+            _ => {
+                return refuse(
+                    pattern,
+                    "without a value, a `let` declares one variable: write `let a; let b;`",
+                );
+            }
+        };
+        let (ident, mutable, ty) = (&name.ident, name.mutability, ty.into_iter());
+        let (at, internal) = (generated(ident.span()), internal(ident.span()));
+        let (slot, item) = self.type_slot(ident.span());
+        let number = self.declare(ident);
+        // The assignment shows the type to the slot. Its branch never ends, so it doesn't count as the first one.
+        both(
+            quote_spanned! {at=>
+                #[allow(clippy::needless_late_init)]
+                let #mutable #ident #(: #ty)*;
+                #[allow(unused_assignments)]
+                if false { #ident = #slot.unassigned(); let _ = &#ident; #internal::panic() }
+            },
+            quote!(E::Declare(#number, #item)),
         )
     }
 

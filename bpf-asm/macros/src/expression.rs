@@ -138,6 +138,9 @@ impl Translator {
             Expr::Lit(it) => match &it.lit {
                 Lit::Bool(it) => both(quote!(#it), quote!(E::Bool(#it))),
                 Lit::ByteStr(_) => Ok(self.build_time(quote!(#it), span)),
+                Lit::Str(_) if self.is_in_message => {
+                    Ok(self.build_time(quote!(#it.as_bytes()), span))
+                }
                 Lit::Float(_) => refuse(it, "eBPF has no floating point: scale to integers"),
                 _ => refuse(it, "programs have no text: use bytes, `b'a'` or `b\"abc\"`"),
             },

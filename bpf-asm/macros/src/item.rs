@@ -106,8 +106,9 @@ fn check_attributes(tokens: TokenStream) -> Result<()> {
     for token in tokens {
         if let TokenTree::Group(group) = &token {
             let first = group.stream().into_iter().next();
-            let is_bound = first.is_some_and(|first| first.to_string() == "bound");
-            if follows_hash && group.delimiter() == Delimiter::Bracket && !is_bound {
+            let is_allowed =
+                first.is_some_and(|first| ["bound", "doc"].contains(&first.to_string().as_str()));
+            if follows_hash && group.delimiter() == Delimiter::Bracket && !is_allowed {
                 return refuse(
                     group,
                     "the only attribute inside a program is `#[bound(..)]`: move this to the function, or use \

@@ -85,7 +85,9 @@ impl Translator {
                 let given = Punctuated::<Expr, Token![,]>::parse_terminated(input)?;
                 Ok((context.into_iter(), parse(&format, given.into_iter())?))
             })?;
+        self.is_in_message = true;
         let (shadows, trees) = self.exprs(&values)?;
+        self.is_in_message = false;
         let (internal, level) = (
             internal(span),
             invocation.path.to_token_stream().to_string(),

@@ -23,12 +23,22 @@ impl Translator {
     pub(crate) fn invocation(&mut self, invocation: &Macro) -> Result<Both> {
         let span = invocation.path.span();
         let (at, internal) = (generated(span), internal(span));
-        let name = invocation.path.get_ident().map(ToString::to_string);
+        let last = invocation
+            .path
+            .segments
+            .last()
+            .map(|segment| &segment.ident);
+        let name = invocation
+            .path
+            .get_ident()
+            .or(last.filter(|name| *name == "offset_of"));
+        let name = name.map(ToString::to_string);
         match name.as_deref().unwrap_or_default() {
             "build_time" => {
                 let value = self.of_build_time(invocation)?;
                 Ok(self.build_time(quote!(#value), span))
             }
+            "offset_of" => Ok(self.build_time(quote!(#invocation), span)),
             "builder" => self.builder(&invocation.parse_body()?, span),
             "matches" => {
                 let matching = invocation.parse_body_with(|input: ParseStream<'_>| {

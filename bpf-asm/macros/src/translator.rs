@@ -3,7 +3,7 @@
 use proc_macro2::{Delimiter, Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
 use syn::ext::IdentExt;
-use syn::{Error, Lifetime, LitStr, Result};
+use syn::{Error, ItemConst, Lifetime, LitStr, Result};
 
 /// The two translations of a piece of syntax.
 pub(crate) struct Both {
@@ -58,6 +58,10 @@ pub(crate) struct Translator {
     pub(crate) variables: usize,
     /// The labels in scope. The number of one is its place here.
     pub(crate) labels: Vec<Label>,
+    /// The `const`s of each block around the code, the innermost last.
+    pub(crate) constants: Vec<Vec<ItemConst>>,
+    /// Whether the code is an argument of a log message.
+    pub(crate) is_in_message: bool,
     /// The slots of the types that the source names, by a suffix or in a cast.
     shared: Vec<(String, (Ident, usize))>,
     slots: Vec<Ident>,
@@ -77,6 +81,8 @@ impl Translator {
             scope: Vec::new(),
             variables: 0,
             labels: Vec::new(),
+            constants: Vec::new(),
+            is_in_message: false,
             shared: Vec::new(),
             slots: Vec::new(),
             items: Vec::new(),
@@ -108,7 +114,19 @@ impl Translator {
     }
 
     /// Adds an item, and returns its number.
-    pub(crate) fn item(&mut self, item: TokenStream) -> usize {
+    pub(crate) fn item(&mut self, mut item: TokenStream) -> usize {
+        // Items are evaluated outside of the body, so each gets its own copy of the local constants that it may need.
+        let mut constants = self.constants.iter().flatten();
+        if constants.any(|constant| mentions(item.clone(), &constant.ident)) {
+            for constants in self
+                .constants
+                .iter()
+                .rev()
+                .filter(|block| !block.is_empty())
+            {
+                item = quote!({ #(#[allow(dead_code)] #constants)* #item });
+            }
+        }
         self.items.push(item);
         self.items.len() - 1
     }
@@ -195,6 +213,14 @@ impl Translator {
         }};
         (quote!(#(let #slots = #internal::Slot::EMPTY;)*), written)
     }
+}
+
+/// Whether some tokens may use a name. A format string can.
+fn mentions(tokens: TokenStream, name: &Ident) -> bool {
+    tokens.into_iter().any(|token| match token {
+        TokenTree::Group(group) => mentions(group.stream(), name),
+        other => other.to_string().contains(&name.unraw().to_string()),
+    })
 }
 
 /// Writes a tree as the words that `Text` reads: variants, literals, and a `]` at the end of each list.

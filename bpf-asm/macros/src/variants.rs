@@ -72,6 +72,8 @@ pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
         quote!(#internal::Ty::Tuple(&[#(<#types as #typed>::TY,)* #internal::Ty::Names(&#names)]))
     });
     let mut castable = None;
+    let printable = matches!(item.data, Data::Enum(_))
+        .then(|| quote!(impl #parameters #internal::Printable for #ident #arguments #clause {}));
     let ty = if let Data::Enum(it) = &item.data {
         let is_plain = variants
             .iter()
@@ -121,6 +123,7 @@ pub(crate) fn typed(item: TokenStream) -> Result<TokenStream> {
         }
 
         #castable
+        #printable
         #refusals
     })
 }

@@ -44,6 +44,7 @@ pub(crate) mod shadow;
 mod slices;
 pub(crate) mod special_maps;
 mod spills;
+mod stack;
 mod sums;
 pub(crate) mod text;
 pub(crate) mod timers;

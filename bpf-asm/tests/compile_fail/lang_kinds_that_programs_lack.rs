@@ -12,13 +12,13 @@ use bpf_asm::lang::*;
 #[function] fn h() { yield; } // Expr::Yield
 #[function] fn i() { let any!() = 1; } // Pat::Macro
 #[function] fn m() { let box _ = 1; } // Pat::Verbatim
-#[function] fn n() { const X: u8 = 1; } // Stmt::Item
+#[function] fn n() { fn inner() {} } // local function
 #[function] fn o() { c"a"; } // Lit::CStr
 #[function] fn p() { 'a'; } // Lit::Char
 #[function] fn q() { 1.5; } // Lit::Float
 #[function] fn r() { "a"; } // string as a value
 #[function] fn s(mut x: u8) { [x] = [1]; } // assignment to an array
-#[function] fn t() { let x; } // let without a value
+#[function] fn t() { let (x, y); } // pattern without a value
 #[function] fn u() { let ref x = 1; } // ref binding
 #[function] fn v() { matches!(Some(1), Some(1 | 2) if true); } // inner alternatives before a guard
 #[function] fn w() { #[cfg(any())] return; } // attribute

@@ -143,3 +143,46 @@ fn a_log_whose_messages_have_all_vanished_is_empty() {
         }
     }
 }
+
+#[test]
+fn text_and_the_names_of_variants_are_logged() {
+    #[derive(Typed)]
+    enum Verdict {
+        Allowed = -1,
+        Refused = 10,
+    }
+    #[derive(Typed)]
+    enum Header<'p> {
+        Missing,
+        Present(&'p u8),
+    }
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>, name: &str) -> u32 {
+        let is_odd = *ctx.packet::<u8>(0)? & 1 == 1;
+        let verdict = if is_odd {
+            Verdict::Refused
+        } else {
+            Verdict::Allowed
+        };
+        let mut header = Header::Missing;
+        if is_odd {
+            header = Header::Present(ctx.packet(1)?);
+        }
+        info!(
+            "{} {verdict} {header:?} {}",
+            if is_odd { "odd" } else { "even" },
+            build_time!(name.as_bytes())
+        );
+        XDP_PASS
+    }
+    let harness = Harness::new([it("eth0").unwrap()]).unwrap();
+    let mut log = LogReader::open(&harness).unwrap();
+    for (byte, text) in [
+        (1, "odd Refused Present eth0"),
+        (2, "even Allowed Missing eth0"),
+    ] {
+        harness.xdp("it", [byte, 0]).unwrap();
+        assert_eq!(log.receive().unwrap().unwrap().text, text);
+    }
+    super::helpers::loads(it("eth0"));
+}

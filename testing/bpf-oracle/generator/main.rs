@@ -9,7 +9,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 /// Some runs of these end in a panic, which few seeds have.
-const SEEDS: &str = "32..84";
+const SEEDS: &str = "32..88";
 /// The functions of one seed. Each may call the earlier ones, and the last calls those that no other has called.
 const FUNCTIONS: usize = 3;
 const INTEGERS: [&str; 10] = [
@@ -198,7 +198,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )?;
         writeln!(
             modules,
-            "mod bpf_{seed} {{\nuse super::bpf::*;\n{text}{forms}\nentry!(top, forms);\n}}"
+            "mod bpf_{seed} {{\nuse super::bpf::*;\n{text}{forms}\nentry!({seed}, top, forms);\n}}"
         )?;
         writeln!(
             cases,

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 
 use super::text::Text;
-use super::tree::{Expr, Tree};
+use super::tree::{Expr, Pattern, Tree};
 use super::types::Typed;
 use super::value::{Place, Ty, Value};
 use super::writer::{Frame, NESTED, Ways, Writer};
@@ -59,6 +59,8 @@ pub enum Item<'a> {
     Ty(Ty),
     Value(Value),
     Callee(Callee<'a>),
+    /// The type of the next parameter after `self`.
+    Parameter(Ty),
     /// The mark of a function that has a log message.
     Log,
 }
@@ -71,6 +73,14 @@ pub struct Written<'a> {
 }
 
 impl Written<'_> {
+    /// The types of its parameters, from the last one. `self` has none.
+    fn parameter_types(&self) -> impl Iterator<Item = Ty> {
+        self.items.iter().rev().filter_map(|item| match item {
+            Item::Parameter(ty) => Some(*ty),
+            _ => None,
+        })
+    }
+
     /// Whether it or a function that it calls has a log message, also in a branch that vanishes.
     pub(super) fn logs(&self) -> bool {
         self.items.iter().any(|item| match item {
@@ -159,7 +169,7 @@ impl Writer<'_> {
     ) -> Option<Ways> {
         let mut values = Vec::new();
         if let Some(receiver) = receiver {
-            let place = self.place(frame, receiver)?;
+            let place = self.followed(frame, receiver)?;
             let place = self.referent(place)?;
             values.push(match callee {
                 Callee::Written(Receiver::Value, _) => self.read(&place)?,
@@ -167,11 +177,7 @@ impl Writer<'_> {
                 _ => self.borrow(false, place)?,
             });
         }
-        values.append(&mut self.arguments(
-            frame,
-            arguments,
-            matches!(callee, Callee::Native(_)),
-        )?);
+        values.append(&mut self.arguments(frame, arguments, Some(callee))?);
         match callee {
             Callee::Written(_, written) => Some(self.inline(written, values)),
             Callee::Native(write) => {
@@ -182,23 +188,39 @@ impl Writer<'_> {
         }
     }
 
+    /// The arguments of a callee, or of a built-in method.
     pub(super) fn arguments(
         &mut self,
         frame: &mut Frame<'_>,
         arguments: &[Expr],
-        is_native: bool,
+        callee: Option<&Callee<'_>>,
     ) -> Option<Vec<Value>> {
-        let values = arguments.iter().map(|argument| {
+        let is_native = matches!(callee, Some(Callee::Native(_)));
+        let is_nested = |number: usize| match callee {
+            Some(Callee::Written(_, written)) => {
+                let mut types = written.parameter_types();
+                types
+                    .nth(arguments.len() - 1 - number)
+                    .is_some_and(Ty::has_nested_reference)
+            }
+            _ => false,
+        };
+        let values = arguments.iter().enumerate().map(|(number, argument)| {
             let (is_mutable, mut place) = match *argument.unplaced() {
-                Expr::Borrow(is_mutable, inner) => (Some(is_mutable), self.place(frame, inner)?),
+                Expr::Borrow(is_mutable, inner) => (Some(is_mutable), self.followed(frame, inner)?),
+                Expr::Variable(variable) if frame.nested.borrow().contains(&variable) => {
+                    (None, self.deref(frame.variables[variable].clone())?)
+                }
                 _ => match self.value(frame, argument)? {
                     Value::Ref(target) => (None, *target),
                     value => return Some(value),
                 },
             };
-            // No parameter is a `&&T`, so rustc has removed the outer references. `kernel_has` and
+            // rustc has removed the references that the parameter lacks. `kernel_has` and
             // `address` mean the pointer itself.
-            if !(is_native && matches!(place, Place::Foreign(_))) {
+            if is_nested(number) {
+                place = self.innermost_reference(place)?;
+            } else if !(is_native && matches!(place, Place::Foreign(_))) {
                 place = self.referent(place)?;
             }
             match is_mutable {
@@ -209,6 +231,19 @@ impl Writer<'_> {
         values.collect()
     }
 
+    fn innermost_reference(&mut self, mut place: Place) -> Option<Place> {
+        if !Self::is_reference(&place) {
+            return self.fail(NESTED);
+        }
+        loop {
+            let target = self.deref(place.clone())?;
+            if !Self::is_reference(&target) {
+                return Some(place);
+            }
+            place = target;
+        }
+    }
+
     /// Writes a function's body here.
     pub(super) fn inline(&mut self, written: &Written<'_>, arguments: Vec<Value>) -> Ways {
         let is_nested = |item: &Item<'_>| matches!(item, Item::Ty(ty) if ty.has_nested_reference());
@@ -216,6 +251,23 @@ impl Writer<'_> {
             return self.fail(NESTED).unwrap_or_default();
         }
         let mut frame = Frame::new(written);
+        for (pattern, ty) in written
+            .tree
+            .parameters
+            .iter()
+            .rev()
+            .zip(written.parameter_types())
+        {
+            match (pattern, ty) {
+                _ if !ty.has_nested_reference() => {}
+                (Pattern::Bind(number, false, _, Pattern::Any), Ty::Ref(target))
+                    if !target().has_nested_reference() =>
+                {
+                    frame.nested.get_mut().insert(*number);
+                }
+                _ => return self.fail(NESTED).unwrap_or_default(),
+            }
+        }
         let mut ways = self.scoped(|writer| {
             for (pattern, argument) in written.tree.parameters.iter().zip(arguments) {
                 writer.destructure(&mut frame, pattern, argument)?;

@@ -110,13 +110,13 @@ impl Writer<'_> {
                 })
             }
             Expr::Try(inner) => self.question_mark(frame, inner),
-            Expr::Block(statements, value) => self.scoped(|writer| {
-                for statement in statements {
-                    let ways = writer.ways(frame, statement);
-                    writer.go_on(&ways)?;
-                }
-                Some(writer.ways(frame, value))
-            }),
+            Expr::Block(statements, value) => {
+                self.scoped(|writer| writer.block(frame, statements, value))
+            }
+            Expr::Declare(number, ty) => {
+                frame.variables[number] = self.unassigned(frame.ty(ty))?;
+                self.way(Value::UNIT)
+            }
             Expr::Labeled(label, inner) => {
                 frame.jumps.resize_with(label + 1, Jumps::default);
                 let mut ways = self.ways(frame, inner);
@@ -165,6 +165,13 @@ impl Writer<'_> {
                 };
                 self.call(frame, callee, receiver, arguments)?
             }
+            Expr::CallOrStruct(item, name, arguments) => match frame.written.items[item] {
+                Item::Callee(Callee::BuiltIn(ty)) => {
+                    let value = self.tuple_struct(frame, ty, name, arguments)?;
+                    self.way(value)
+                }
+                _ => self.control(frame, &Expr::Call(item, None, arguments))?,
+            },
             Expr::Method(method, item, concrete, receiver, arguments) => {
                 match &frame.written.items[item] {
                     Item::Callee(Callee::BuiltIn(result)) => {
@@ -182,6 +189,23 @@ impl Writer<'_> {
                 self.way(value)
             }
         })
+    }
+
+    fn block(&mut self, frame: &mut Frame<'_>, statements: &[Expr], value: &Expr) -> Option<Ways> {
+        for (number, statement) in statements.iter().enumerate() {
+            let ways = self.ways(frame, statement);
+            if let Expr::Let(pattern, ..) = statement.unplaced()
+                && ways.iter().any(|way| way.value != Value::UNIT)
+            {
+                // Every path has to close an open record, so the ways with and without one stay apart.
+                return Some(self.each(ways, |writer, option| {
+                    writer.destructure(frame, pattern, option)?;
+                    writer.block(frame, &statements[number + 1..], value)
+                }));
+            }
+            self.go_on(&ways)?;
+        }
+        Some(self.ways(frame, value))
     }
 
     fn comparison(&mut self, frame: &mut Frame<'_>, cmp: Cmp, a: &Expr, b: &Expr) -> Option<Ways> {
@@ -210,6 +234,7 @@ impl Writer<'_> {
         some
     }
 
+    /// The ways of a `let` have no value, unless it is the option of a new ring record, which [`Writer::block`] binds.
     fn let_statement(
         &mut self,
         frame: &mut Frame<'_>,
@@ -224,7 +249,16 @@ impl Writer<'_> {
             self.bind_copy(frame, pattern, &place)?;
             return Some(self.way(Value::UNIT));
         }
+        let older = self.body.state.borrow().records.len();
         let ways = self.ways(frame, value);
+        if let Pattern::Bind(_, is_mutable, _, Pattern::Any) = *pattern
+            && ways.iter().any(|way| self.is_new_record(&way.value, older))
+        {
+            if is_mutable {
+                return self.fail("building couldn't tell where this record is open: bind its option by a `let` without `mut`");
+            }
+            return Some(ways);
+        }
         let (matched, failed) = self.test(frame, pattern, ways, otherwise.is_none());
         let failed = failed.into_iter().map(|way| way.block).collect();
         if let Some(otherwise) = otherwise {
@@ -387,23 +421,32 @@ impl Writer<'_> {
         })
     }
 
+    /// A place whose references the caller follows, so that it may be a `&&T`.
+    pub(super) fn followed(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Place> {
+        match *expr.unplaced() {
+            Expr::Variable(number) => Some(frame.variables[number].clone()),
+            _ => self.place(frame, expr),
+        }
+    }
+
     pub(super) fn place(&mut self, frame: &mut Frame<'_>, expr: &Expr) -> Option<Place> {
         match *expr {
             Expr::Line(line, inner) => {
                 self.on_line(frame, line, |writer, frame| writer.place(frame, inner))
             }
+            Expr::Variable(number) if frame.nested.borrow().contains(&number) => self.fail(NESTED),
             Expr::Variable(number) => Some(frame.variables[number].clone()),
             Expr::Deref(inner) => {
-                let place = self.place(frame, inner)?;
+                let place = self.followed(frame, inner)?;
                 self.deref(place)
             }
             Expr::Field(inner, name) => {
-                let place = self.place(frame, inner)?;
+                let place = self.followed(frame, inner)?;
                 self.field(place, name)
             }
             Expr::Index(array, index) => {
                 let start = self.accesses.position();
-                let (array, middle) = (self.place(frame, array)?, self.accesses.position());
+                let (array, middle) = (self.followed(frame, array)?, self.accesses.position());
                 let (index, end) = (self.selection(frame, index)?, self.accesses.position());
                 // Rust follows the references to the array only now.
                 if self.accesses.redirects(middle..end, start..middle) {
@@ -501,6 +544,32 @@ impl Writer<'_> {
             _ => return self.fail("a program can't make a struct of the kernel: read its fields"),
         }
         Some(Value::Data(ty, all))
+    }
+
+    /// The value of `NAME(..)`. That is a plain function unless its type has this name and numbered fields.
+    fn tuple_struct(
+        &mut self,
+        frame: &mut Frame<'_>,
+        ty: Ty,
+        name: &str,
+        fields: &[Expr],
+    ) -> Option<Value> {
+        let values = fields.iter().map(|field| self.value(frame, field));
+        let values = values.collect::<Option<Vec<_>>>()?;
+        let is_it = |identity: &str, first: Option<&str>| {
+            identity.rsplit(':').next() == Some(name) && first.is_none_or(|first| first == "0")
+        };
+        match ty {
+            Ty::Struct { identity, members, .. } if is_it(identity, members.first().map(|member| member.name)) => {
+                let mut all = Vec::new();
+                for (member, value) in members.iter().zip(values) {
+                    self.append(&mut all, member.offset, value)?;
+                }
+                Some(Value::Data(ty, all))
+            }
+            Ty::Tuple([.., Ty::Names(names)]) if is_it(names.identity, names.parts.first().copied()) => Some(ty.construct(0, values)),
+            _ => self.fail("programs can't call this: mark it `#[function]`, or name the struct or `Kind::VARIANT` as it is declared"),
+        }
     }
 
     /// The fields of a type with `#[derive(Typed)]`, in the order of their declaration.

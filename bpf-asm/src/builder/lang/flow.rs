@@ -4,7 +4,7 @@ use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
 use super::shadow::{Never, Number};
 use super::types::Typed;
-use super::value::{Place, Ty, Value};
+use super::value::{Place, Value};
 use crate::builder::Val;
 
 /// Ends the program with this result, also from a `#[function]`.
@@ -40,7 +40,11 @@ pub fn black_box<T: Number>(_number: T) -> Bpf<T, impl Code + use<T>> {
 pub fn reserve_stack(_bytes: usize) -> Bpf<(), impl Code> {
     native!(|writer, bytes| {
         let bytes = writer.constant(bytes)?.max(8) as usize;
-        let first = writer.buffer(Ty::Array(&Ty::BYTE, bytes)).part(u64::TY, 0);
+        // Unlike a temporary, this buffer is never shared.
+        let first = super::writer::stack(
+            u64::TY,
+            writer.body.buffer(bytes.try_into().unwrap_or(u32::MAX)),
+        );
         writer.write(&Place::Memory(first), 0u64.value())?;
         Some(writer.way(Value::UNIT))
     })

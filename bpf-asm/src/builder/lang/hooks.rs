@@ -13,10 +13,11 @@ use super::value::{Memory, Place, Ty, Value};
 use super::writer::Writer;
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::{
-    BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
-    Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
-    Ptr, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe,
-    SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp, program_for,
+    BuildError, BuildErrorKind, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
+    CgroupSysctl, Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall,
+    Lsm, PerfEvent, Ptr, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp,
+    program_for,
 };
 use crate::program::Program;
 use crate::target::Target;
@@ -96,15 +97,28 @@ pub fn build<K: Kind, R: Verdict<K>>(
                 writer.fail::<()>("this pass isn't compiled");
             }
         });
-        if !std::mem::take(&mut learned.needs_another_pass) {
+        if std::mem::take(&mut learned.needs_another_pass) {
+            continue;
+        }
+        let may_yet_build = |error: &BuildError| {
+            matches!(
+                error.kind,
+                BuildErrorKind::StackOverflow { .. } | BuildErrorKind::Misuse(_)
+            )
+        };
+        if learned.is_thorough || !program.as_ref().is_err_and(may_yet_build) {
             return program.map(|program| super::log::with_ring(program, written, target));
         }
+        learned.is_thorough = true;
     }
 }
 
 impl Writer<'_> {
     /// Runs after a whole function is written.
     pub(super) fn finish(&mut self) -> Learned {
+        if self.learned.is_thorough {
+            self.share_buffers();
+        }
         self.check_long_copies();
         self.discard_at_panics();
         self.avoid_spills();

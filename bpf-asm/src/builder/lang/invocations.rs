@@ -179,7 +179,7 @@ impl Writer<'_> {
             ));
         };
         if !memory.kinds.is_own() {
-            return self.fail("a helper takes a slice only on the stack, in a map or in a ring record: copy it to an array first");
+            return self.fail("a helper takes a slice only on the stack, in a map or in a ring record: copy it to an array first, from the packet by `ctx.load_slice(offset, &mut buffer[..len])`");
         }
         let (furthest, longest) = (self.body.max(start), self.body.max(len));
         let room = match capacity {

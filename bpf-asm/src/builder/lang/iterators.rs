@@ -63,13 +63,13 @@ impl Writer<'_> {
             }
             Source::Iter(concrete, array) | Source::IterMut(concrete, array) => {
                 self.check_concrete(frame, *concrete)?;
-                let array = self.place(frame, array)?;
+                let array = self.followed(frame, array)?;
                 let (place, len) = self.indexable(array, matches!(source, Source::IterMut(..)))?;
                 Some((Items::Elements(place), len))
             }
             Source::ChunksExact(concrete, array, size) | Source::Windows(concrete, array, size) => {
                 self.check_concrete(frame, *concrete)?;
-                let array = self.place(frame, array)?;
+                let array = self.followed(frame, array)?;
                 let ((place, len), size) =
                     (self.indexable(array, false)?, self.stride(frame, size)?);
                 let windows = Items::Windows(place, size);

@@ -20,6 +20,9 @@ pub(super) const LOG: Events<u8> = Events::new("bpf_asm_log", 1 << 18);
 /// Longer arrays and slices are cut.
 const MOST_BYTES: u64 = 128;
 
+/// The field of an enum is its tag. Its hint has this mark, the tag and the name of each variant.
+pub(super) const VARIANT: char = '|';
+
 /// The kinds of fields.
 pub(super) const UNSIGNED: u16 = 0;
 pub(super) const SIGNED: u16 = 1;
@@ -28,7 +31,8 @@ pub(super) const BYTES: u16 = 3;
 
 #[diagnostic::on_unimplemented(
     message = "programs can't log `{Self}`",
-    note = "log integers, `bool`, `Be16` and its kin, and arrays and slices of bytes"
+    note = "log integers, `bool`, `Be16` and its kin, enums that derive `Typed`, string literals, and arrays and slices of bytes",
+    note = "for other text of build time, write `build_time!(text.as_bytes())`"
 )]
 pub trait Printable {}
 
@@ -64,11 +68,23 @@ impl Writer<'_> {
     fn log(&mut self, [level, module, format]: [&str; 3], values: &[Value]) -> Option<Ways> {
         let (body, at) = (self.body, self.body.here());
         let file = at.file().rsplit('/').next()?;
-        let text = format!("{level}\0{module}\0{file}\0{}\0{format}", at.line());
-        let mut fields = vec![self.referent(Place::Fixed(text.as_bytes().value()))?];
-        for (value, hint) in values.iter().zip(format.split('\0').skip(1).step_by(2)) {
-            let place = self.referent(Place::Fixed(value.clone()))?;
-            let fits = match hint {
+        let mut pieces: Vec<String> = format.split('\0').map(str::to_owned).collect();
+        let mut fields = Vec::new();
+        for (value, hint) in values.iter().zip(pieces.iter_mut().skip(1).step_by(2)) {
+            let mut place = self.referent(Place::Fixed(value.clone()))?;
+            if let Some(names) = place.names() {
+                if !["", "?"].contains(&hint.as_str()) {
+                    return self.fail(
+                        "an enum is logged by its variant's name: use `{}`, or cast it to a number",
+                    );
+                }
+                let variants = names.tags.iter().zip(names.parts);
+                *hint = variants
+                    .map(|(tag, name)| format!("{VARIANT}{tag} {name}"))
+                    .collect();
+                place = place.parts().swap_remove(0);
+            }
+            let fits = match hint.as_str() {
                 "i" => place.ty().is_some_and(|ty| matches!(ty.bytes(), 4 | 16)),
                 "mac" => place.len() == Some(Operand::Const(6)),
                 _ => true,
@@ -84,6 +100,12 @@ impl Writer<'_> {
                 _ => place,
             });
         }
+        let text = format!(
+            "{level}\0{module}\0{file}\0{}\0{}",
+            at.line(),
+            pieces.join("\0")
+        );
+        fields.insert(0, self.referent(Place::Fixed(text.as_bytes().value()))?);
         let size = |field: &Place| {
             8 + field
                 .len()

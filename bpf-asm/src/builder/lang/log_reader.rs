@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::log::{BOOL, BYTES, LOG, SIGNED};
+use super::log::{BOOL, BYTES, LOG, SIGNED, VARIANT};
 use super::open::{AccessError, EventReader, Maps, UNUSED};
 use super::types::Data;
 
@@ -115,6 +115,13 @@ fn decode(mut bytes: &[u8]) -> Option<LogRecord> {
     while let Some(hint) = pieces.next() {
         record.text += &match field(&mut bytes)? {
             (BYTES, content) => of_bytes(content, hint)?,
+            (_, tag) if hint.starts_with(VARIANT) => {
+                let tag = format!("{} ", i64::from_bytes(tag)?);
+                let mut variants = hint.split(VARIANT);
+                variants
+                    .find_map(|variant| variant.strip_prefix(&tag))?
+                    .to_owned()
+            }
             (kind, content) => of_number(kind, content, hint)?,
         };
         record.text += pieces.next()?;

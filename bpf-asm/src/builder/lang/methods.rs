@@ -69,7 +69,7 @@ impl Writer<'_> {
                 self.convert(from, result)
             }
             M::Set => {
-                let place = self.place(frame, receiver)?;
+                let place = self.followed(frame, receiver)?;
                 let place = self.referent(place)?;
                 let Some(Ty::Int(
                     ty @ IntTy {
@@ -145,6 +145,8 @@ impl Writer<'_> {
             Method::Shr => self.compute(Op::Shr, a, b),
             Method::Div => self.binary(Op::Div, a, b)?,
             Method::Rem => self.binary(Op::Rem, a, b)?,
+            Method::CheckedDiv => return Some(self.checked_division(Op::Div, a, b)),
+            Method::CheckedRem => return Some(self.checked_division(Op::Rem, a, b)),
             Method::DivCeil => {
                 let (quotient, rest) = (self.binary(Op::Div, a, b)?, self.compute(Op::Rem, a, b));
                 self.select(
@@ -288,15 +290,29 @@ impl Writer<'_> {
     /// Goes on where a product fits its type. A division then undoes it.
     fn product(&mut self, a: Int, b: Int, failed: &mut Vec<BlockId>) -> Option<Int> {
         let (ty, product) = (a.ty, self.compute(Op::Mul, a, b));
-        if ty.is_signed() {
-            // For the least number and -1, the division overflows too.
-            let from_least = self.compute(Op::Xor, a, ty.of(ty.range().0));
-            let from_both = self.compute(Op::Or, from_least, self.not(b));
-            self.require(Cmp::Ne, from_both, ty.of(0), failed)?;
-        }
+        // For the least number and -1, the division overflows too.
+        self.require_no_overflow(a, b, failed)?;
         let quotient = |writer: &Self| writer.compute(Op::Div, product, b);
         let undone = self.select(Cmp::Eq, [b, ty.of(0)], |_| a, quotient)?;
         self.require(Cmp::Eq, undone, a, failed).map(|()| product)
+    }
+
+    /// Goes on unless these are the least number and -1, whose quotient doesn't fit.
+    fn require_no_overflow(&self, a: Int, b: Int, failed: &mut Vec<BlockId>) -> Option<()> {
+        if !a.ty.is_signed() {
+            return Some(());
+        }
+        let from_least = self.compute(Op::Xor, a, a.ty.of(a.ty.range().0));
+        let from_both = self.compute(Op::Or, from_least, self.not(b));
+        self.require(Cmp::Ne, from_both, a.ty.of(0), failed)
+    }
+
+    fn checked_division(&self, op: Op, a: Int, b: Int) -> Ways {
+        let mut failed = Vec::new();
+        let has_divisor = self.require(Cmp::Ne, b, b.ty.of(0), &mut failed);
+        let exists = has_divisor.and_then(|()| self.require_no_overflow(a, b, &mut failed));
+        let result = exists.map(|()| Value::some(Value::Int(self.compute(op, a, b))));
+        self.either(result, failed, &Value::NONE)
     }
 
     /// The number of `then` if the comparison holds, else that of `otherwise`.

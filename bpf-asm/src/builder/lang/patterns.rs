@@ -165,10 +165,13 @@ impl Writer<'_> {
         };
         match *pattern {
             Pattern::Any | Pattern::Rest | Pattern::Or(_) => {}
-            Pattern::Bind(number, _, _, inner) => {
+            Pattern::Bind(number, is_mutable, _, inner) => {
                 let place = subject.place.clone();
                 if subject.is_borrowed && Self::is_reference(&place) {
-                    return self.fail(NESTED);
+                    if is_mutable {
+                        return self.fail(NESTED);
+                    }
+                    frame.nested.borrow_mut().insert(number);
                 }
                 let value = if subject.is_borrowed {
                     Value::reference(place)

@@ -9,7 +9,7 @@ use super::writer::{NO_ADDRESS, Writer};
 use crate::builder::checks::check_at_most;
 use crate::builder::copy::MOST_BYTES;
 use crate::builder::error::BuildErrorKind;
-use crate::builder::ir::{Base, Op, Operand};
+use crate::builder::ir::{Base, Op, Operand, Reg};
 use crate::builder::remote::Access;
 use crate::program::{RODATA, Shape};
 
@@ -44,7 +44,7 @@ impl Writer<'_> {
         self.accesses.read(place);
         Some(match place {
             Place::Fixed(value) => value.clone(),
-            Place::Register(ty, register) => Value::Int(self.snapshot(*ty, *register, ty.mask())),
+            Place::Register(ty, register) => Value::Int(self.current(*ty, *register)),
             Place::Tuple(places) => Value::Tuple(
                 places
                     .iter()
@@ -63,6 +63,19 @@ impl Writer<'_> {
             }
             Place::Foreign(foreign) => self.read_foreign(*foreign)?,
         })
+    }
+
+    /// A variable's number. It keeps the bound of the last assignment, if every path to here comes from that one.
+    fn current(&self, ty: IntTy, register: Reg) -> Int {
+        let leaves_it = |op: &Op| op.assigned() != Some(register);
+        match self.assigned.get(&register) {
+            Some(&(number, point))
+                if self.body.max(number) < ty.mask() && self.is_quiet_since(point, &leaves_it) =>
+            {
+                ty.with(number)
+            }
+            _ => self.snapshot(ty, register, ty.mask()),
+        }
     }
 
     pub(super) fn check_copyable(&self, memory: Memory) -> Option<()> {
@@ -120,7 +133,10 @@ impl Writer<'_> {
         }
         match (place, value) {
             (Place::Register(_, register), Value::Int(int)) => {
-                self.body.copy(*register, int.operand)
+                self.body.copy(*register, int.operand);
+                if let Some(point) = self.point().filter(|_| self.learned.is_thorough) {
+                    self.assigned.insert(*register, (int.operand, point));
+                }
             }
             (Place::Tuple(places), Value::Tuple(values)) => {
                 places
@@ -189,6 +205,13 @@ impl Writer<'_> {
     ) -> Option<Place> {
         let place = self.storage(ty, Some(&value), is_scoped)?;
         self.write(&place, value)?;
+        Some(place)
+    }
+
+    /// A variable without a value. It holds zeros, since building doesn't know that rustc has checked each path.
+    pub(super) fn unassigned(&mut self, ty: Ty) -> Option<Place> {
+        let place = self.storage(Some(ty), None, true)?;
+        self.clear(&place);
         Some(place)
     }
 

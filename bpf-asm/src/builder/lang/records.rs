@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::bridge::Lower;
 use super::callee::{Bpf, Code, native};
-use super::copies::Region;
+use super::copies::{Provenance, Region};
 use super::references::Kinds;
 use super::types::Data;
 use super::value::{Memory, Place, Ty, Value};
@@ -70,7 +70,7 @@ impl Writer<'_> {
     }
 
     /// Goes on with a new record, or jumps to `full`.
-    pub(super) fn reserve(&self, ring: Arg, ty: Ty, full: usize) -> Memory {
+    pub(super) fn reserve(&mut self, ring: Arg, ty: Ty, full: usize) -> Memory {
         let (body, [bytes, flags]) = (
             self.body,
             [ty.bytes() as u64, 0].map(|it| Arg::Value(Operand::Const(it))),
@@ -80,10 +80,35 @@ impl Writer<'_> {
         let (at, number) = (body.here(), body.state.borrow().records.len());
         body.state.borrow_mut().records.push((at, record));
         body.emit(Op::OpenRecord(number));
+        self.record_bytes.insert(record, ty.bytes());
         Memory {
             kinds: Kinds::RECORD,
             ..Memory::new(ty, Region::Record(record), Base::Reg(record), 0)
         }
+    }
+
+    /// The ring record in which a reference to a `ty` lies, if it can only mean the whole of it.
+    pub(super) fn whole_record(&self, ty: Ty, provenance: Provenance) -> Option<Memory> {
+        let Region::Record(record) = provenance.region else {
+            return None;
+        };
+        (self.record_bytes.get(&record) == Some(&ty.bytes())).then(|| Memory {
+            kinds: Kinds::RECORD,
+            provenance,
+            ..Memory::new(ty, provenance.region, Base::Reg(record), 0)
+        })
+    }
+
+    /// Whether a value is `Some` of a record that was reserved after the first `older` ones.
+    pub(super) fn is_new_record(&self, value: &Value, older: usize) -> bool {
+        let Value::Option(_, Some(content)) = value else {
+            return false;
+        };
+        let Value::Ref(target) = &**content else {
+            return false;
+        };
+        let records = &self.body.state.borrow().records[older..];
+        matches!(**target, Place::Memory(memory) if records.iter().any(|(_, start)| memory.base == Base::Reg(*start)))
     }
 
     pub(super) fn close(&mut self, helper: u32, record: &Value, flags: &Value) -> Option<Ways> {

@@ -139,6 +139,8 @@ pub(super) struct Learned {
     /// Loads the packet's ends, at the program's hook.
     pub(super) packet: Option<fn(&Body) -> Packet<'_>>,
     pub(super) needs_another_pass: bool,
+    /// Whether the program was refused without the analyses that take time: of live buffers, and of assigned numbers.
+    pub(super) is_thorough: bool,
 }
 
 impl Writer<'_> {
@@ -380,6 +382,13 @@ impl Writer<'_> {
             targets: pointer.targets,
             provenance: pointer.provenance.filter(|_| !is_in_loop),
         };
+        // Only the record's own register can be submitted, and is checked for a use after that.
+        if let Some(record) = parts
+            .provenance
+            .and_then(|provenance| self.whole_record(ty, provenance))
+        {
+            return Some(Value::reference(Place::Memory(record)));
+        }
         self.reference_of(parts, |operand, max| self.bounded(operand, max))
     }
 

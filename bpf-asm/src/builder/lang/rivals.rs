@@ -26,7 +26,8 @@ macro_rules! methods {
     };
 }
 methods! {
-    abs abs_diff all and_then any as_slice checked_add checked_ilog2 checked_mul checked_sub chunks_exact contains
+    abs abs_diff all and_then any as_slice checked_add checked_div checked_ilog2 checked_mul checked_rem checked_sub
+    chunks_exact contains
     copied copy_from_slice count_ones div_ceil ends_with err expect fill filter find first first_chunk get get_mut
     ilog2 is_ascii_digit is_empty is_err is_multiple_of is_none is_ok is_some is_some_and iter iter_mut last
     leading_zeros len map map_err map_or ok ok_or or position rotate_left rotate_right saturating_add saturating_mul

@@ -94,7 +94,7 @@ checks! {
 }
 
 pub fn parameter<T: Typed>() -> Item<'static> {
-    Item::Ty(T::TY)
+    Item::Parameter(T::TY)
 }
 
 /// Takes the shadow of a program. As an `Fn` it can't change the values of build time.
@@ -263,6 +263,10 @@ impl<T> Slot<T> {
 
     pub fn structure<V: Typed<Static = T>>(self, value: V) -> V {
         value
+    }
+
+    pub fn unassigned<V: Typed<Static = T>>(self) -> V {
+        any()
     }
 
     pub fn variable<V: Typed<Static = T>>(self, _: &V) {}

@@ -311,7 +311,7 @@ impl Writer<'_> {
         receiver: &Expr,
         arguments: &[Expr],
     ) -> Option<Ways> {
-        let place = self.place(frame, receiver)?;
+        let place = self.followed(frame, receiver)?;
         let mut sequence = self.referent(place)?;
         if !sequence.is_sequence() {
             return self.fail(NO_METHOD);
@@ -332,7 +332,7 @@ impl Writer<'_> {
             self.selected(&sequence, selection, &mut failed)
                 .map(Value::reference)
         } else {
-            let values = self.arguments(frame, arguments, false)?;
+            let values = self.arguments(frame, arguments, None)?;
             self.unless_failed(method, result, &sequence, &values, &mut failed)
         };
         let (value, otherwise) = match (result, method) {

@@ -69,6 +69,8 @@ readable! {
         Labeled(usize, Inner),
         /// A `let` statement, and its `else`.
         Let(&'static Pattern, Inner, Option<Inner>),
+        /// A `let` without a value: the variable, and the item of its type.
+        Declare(usize, usize),
         /// `let` in a condition.
         Test(&'static Pattern, Inner),
         If(Inner, Inner, Inner),
@@ -89,6 +91,8 @@ readable! {
         Panic,
         /// The item of the callee, the receiver and the arguments.
         Call(usize, Option<Inner>, List),
+        /// The same for a name in capitals, which may be that of a tuple struct.
+        CallOrStruct(usize, &'static str, List),
         /// The same for a name that a built-in method has.
         Method(Method, usize, Concrete, Inner, List),
         /// The item is the result's type.
@@ -170,8 +174,10 @@ readable! {
         AndThen,
         AsSlice,
         CheckedAdd,
+        CheckedDiv,
         CheckedIlog2,
         CheckedMul,
+        CheckedRem,
         CheckedSub,
         Clamp,
         Contains,

@@ -16,6 +16,7 @@ use super::callee::{Item, Written};
 use super::chunks;
 use super::copies::{LongCopies, Region};
 use super::references::{Learned, Pointer};
+use super::reloads::Point;
 use super::value::{Chunk, Int, IntTy, Memory, Place, Ty, Value};
 use crate::builder::body::Body;
 use crate::builder::error::BuildErrorKind;
@@ -47,6 +48,8 @@ pub(super) struct Frame<'w> {
     /// By label.
     pub(super) jumps: Vec<Jumps>,
     pub(super) returns: Ways,
+    /// The variables that hold a `&&T`. They can stand only where rustc follows references, or after a `*`.
+    pub(super) nested: RefCell<HashSet<usize>>,
 }
 
 impl<'w> Frame<'w> {
@@ -56,6 +59,7 @@ impl<'w> Frame<'w> {
             variables: vec![Place::Fixed(Value::Unusable); written.tree.variables],
             jumps: Vec::new(),
             returns: Vec::new(),
+            nested: RefCell::default(),
         }
     }
 
@@ -83,6 +87,12 @@ pub struct Writer<'f> {
     /// The stack buffers of the variables in scope, and those that are free again.
     held: Vec<usize>,
     free: Vec<usize>,
+    /// The point where each buffer of a variable or a temporary is made.
+    pub(super) made: RefCell<HashMap<usize, Point>>,
+    /// The last number that was assigned to each variable, and the point after that.
+    pub(super) assigned: HashMap<Reg, (Operand, Point)>,
+    /// The size of each ring record, by the register with its start.
+    pub(super) record_bytes: HashMap<Reg, usize>,
     /// Variables that a helper writes through a copy in memory.
     pub(super) lent: Vec<(Place, Memory)>,
     /// The instructions that the verifier follows more than once, counted for each repetition.
@@ -115,8 +125,8 @@ pub(super) const NO_ADDRESS: &str = "this reference is chosen at run time, and i
     an element of an array or a field of a struct, or use the value itself";
 
 /// rustc turns a `&&T` into a `&T` where it needs one, and the tree doesn't show where.
-pub(super) const NESTED: &str = "programs have no references to references: use the inner one, without `&`; \
-    match `*value`, and write a predicate as `|&item| ..`";
+pub(super) const NESTED: &str = "references to references can't be copied or kept, only followed and passed to \
+    functions: use the inner one, as `*outer` or `&mut **outer`; write a predicate as `|&item| ..`";
 
 impl<'f> Writer<'f> {
     pub(super) fn new(
@@ -130,6 +140,9 @@ impl<'f> Writer<'f> {
             program: std::ptr::from_ref(program).cast(),
             held: Vec::new(),
             free: Vec::new(),
+            made: RefCell::default(),
+            assigned: HashMap::new(),
+            record_bytes: HashMap::new(),
             lent: Vec::new(),
             repeated: 0,
             packet: None,
@@ -415,6 +428,9 @@ impl<'f> Writer<'f> {
 
     /// Stack memory for a variable, until the end of its scope.
     pub(super) fn scoped_buffer(&mut self, ty: Ty) -> Memory {
+        if self.learned.is_thorough {
+            return self.buffer(ty);
+        }
         let fits =
             |buffer: &usize| self.body.state.borrow().buffers[*buffer].0 as usize >= ty.bytes();
         let buffer = match self.free.iter().position(fits) {
@@ -425,12 +441,13 @@ impl<'f> Writer<'f> {
         stack(ty, buffer)
     }
 
-    /// Stack memory for a temporary, which may live as long as the program.
+    /// Stack memory for a temporary, which may live as long as the program. The caller writes all of it next.
     pub(super) fn buffer(&self, ty: Ty) -> Memory {
-        stack(
-            ty,
-            self.body.buffer(ty.bytes().try_into().unwrap_or(u32::MAX)),
-        )
+        let buffer = self.body.buffer(ty.bytes().try_into().unwrap_or(u32::MAX));
+        self.made
+            .borrow_mut()
+            .extend(self.point().map(|point| (buffer, point)));
+        stack(ty, buffer)
     }
 
     /// The current value of a register that is assigned again.

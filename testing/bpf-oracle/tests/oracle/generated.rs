@@ -3,6 +3,8 @@
 /// What the random functions use, with or without the attribute.
 macro_rules! shared {
     ($(#[$function:meta])?) => {
+        pub use std::mem::offset_of;
+
         pub use bpf_asm::lang::*;
 
         /// It has padding, and a number without alignment.
@@ -87,6 +89,57 @@ macro_rules! shared {
         #[derive(Clone, Copy, Data, Equal)]
         #[repr(C)]
         pub struct Flagged(pub Port, pub bool);
+
+        #[derive(Clone, Copy, Data)]
+        #[repr(C)]
+        pub struct ID(pub u16, pub u8);
+
+        #[derive(Typed)]
+        pub struct PAIR(pub bool, pub u8);
+
+        $(#[$function])?
+        pub fn MIN(a: u8, b: u8) -> u8 {
+            a.min(b)
+        }
+
+        #[derive(Typed)]
+        pub enum Either<'a> {
+            Words(&'a mut [u32; 4]),
+            Bytes(&'a mut [u8; 24]),
+        }
+
+        impl Either<'_> {
+            $(#[$function])?
+            pub fn lower(&mut self) -> u32 {
+                match self {
+                    Either::Words(words) => {
+                        words[1] -= 1;
+                        first(words)
+                    }
+                    Either::Bytes(bytes) => {
+                        bytes.swap(0, 7);
+                        (**bytes)[0].into()
+                    }
+                }
+            }
+
+            $(#[$function])?
+            pub fn peek(&self) -> u32 {
+                if let Either::Words(words) = self { words.iter().fold(0, |all, word| all ^ word) } else { 0 }
+            }
+        }
+
+        $(#[$function])?
+        pub fn next(rest: &mut &[u8]) -> Option<u8> {
+            let (head, tail) = rest.split_first()?;
+            *rest = tail;
+            Some(*head)
+        }
+
+        $(#[$function])?
+        pub fn pair(rest: &mut &[u8]) -> Option<u8> {
+            Some(next(rest)? - next(&mut *rest)? + rest.len() as u8 + digest(rest) as u8)
+        }
 
         pub const FIRST: Known = Known::One(1);
 
@@ -215,7 +268,7 @@ macro_rules! info {
 }
 
 macro_rules! entry {
-    ($top:ident, $forms:ident) => {
+    ($seed:literal, $top:ident, $forms:ident) => {
         pub struct Seed;
 
         impl crate::memory::Forms for Seed {
@@ -228,6 +281,9 @@ macro_rules! entry {
         #[program(Xdp, otherwise = XDP_ABORTED, target = &crate::Target::common().without_path_check())]
         pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
             let words = ctx.packet::<[u64; 4]>(0)?;
+            if build_time!($seed % 2 == 1) {
+                crowd();
+            }
             words[3] = $top(words[0], words[1], words[2]);
             XDP_PASS
         }
@@ -285,6 +341,14 @@ pub(crate) mod native {
 
 pub(crate) mod bpf {
     shared!(#[function]);
+
+    /// Makes more temporaries than the stack holds, so that the whole program is written with shared buffers.
+    #[function]
+    pub fn crowd() {
+        for _ in build_time!(0..9) {
+            let _ = &mut [0u64; 8];
+        }
+    }
 
     const ROWS: Hash<u32, [u8; 12]> = Hash::new("rows", 64);
 

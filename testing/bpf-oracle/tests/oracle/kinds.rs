@@ -22,7 +22,7 @@ const TRANSLATOR: &str = of_bpf_asm!(
 
 /// The coercions of the Rust Reference, and the adjustments of receivers and patterns. No syntax
 /// shows them, so these are names of forms. Building refuses a `&&T`
-/// that is no argument: see `bpf-asm/tests/lang/errors.rs`.
+/// that is copied: see `bpf-asm/tests/lang/errors.rs`.
 const COERCIONS: &[&str] = &[
     "mutable to shared",
     "reborrow",
@@ -42,6 +42,8 @@ const COERCIONS: &[&str] = &[
     "borrowed receiver",
     "receiver that is a reference",
     "binding modes",
+    "reference to a slice variable",
+    "enum of references",
 ];
 
 /// Kinds that differ from others only by their place, or by an optional part. These are names of forms too.
@@ -54,6 +56,10 @@ const VARIETIES: &[&str] = &[
     "assignment to a tuple",
     "assignment to an array",
     "let without a value",
+    "pattern without a value",
+    "local constants",
+    "local function",
+    "names in capitals",
     "ref binding",
     "inner alternatives before a guard",
     "attribute",

@@ -14,7 +14,7 @@ use bpf_asm::object::Object;
 use bpf_asm::program::{Program, ProgramKind};
 use bpf_asm::target::Target;
 
-use crate::generated::bpf::{Block, Long, State};
+use crate::generated::bpf::{Block, Long, State, crowd};
 use crate::generated::{FORMS, native};
 
 const STACK: u8 = 0;
@@ -46,7 +46,7 @@ const LAYOUTS: [Layout; 9] = [
 ];
 const ROTATED: usize = 5;
 /// The default seeds that repeat the forms of memory. They take one layout each, to save time.
-const SECOND_ROUND: std::ops::Range<u64> = 60..84;
+const SECOND_ROUND: std::ops::Range<u64> = 60..88;
 /// The inputs for each program.
 const RUNS: u64 = 12;
 /// Where `r` lies in the memory of the kernel and of the process.
@@ -94,6 +94,9 @@ fn target() -> Target {
 
 #[program(Xdp, otherwise = XDP_ABORTED, name = "entry", target = &target())]
 fn scattered<F: Forms>(ctx: &Ctx<Xdp>, layout: Layout, known: Block) -> u32 {
+    if layout.0 == STACK {
+        crowd();
+    }
     let packet = state_in(ctx, PACKET)?;
     let mut local = packet.r;
     let (p, r) = match layout {
