@@ -7,6 +7,7 @@ mod copies;
 mod errors;
 mod harness;
 mod helpers;
+mod hiding;
 pub(crate) mod kernel;
 mod loading;
 mod log;

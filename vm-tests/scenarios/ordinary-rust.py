@@ -1,5 +1,5 @@
 # Loads programs that are written in ordinary Rust: the tests of the language, the tools, and random functions,
-# whose results have to be rustc's. Linux 6.1 has to refuse the loops that building refuses.
+# whose results have to be rustc's. Linux 6.1 has to refuse the loops that the estimate refuses.
 start_all()
 machine.wait_for_unit("multi-user.target")
 for kind, place in [("cgroup2", "/sys/fs/cgroup"), ("tracefs", "/sys/kernel/tracing")]:

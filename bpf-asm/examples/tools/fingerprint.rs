@@ -58,7 +58,6 @@ pub(crate) mod bpf {
     fn read_options(ctx: &Ctx<Xdp>, header_bytes: usize, print: &mut Fingerprint) -> Option<()> {
         let (mut at, end) = (TRANSPORT + size_of::<Tcp>(), TRANSPORT + header_bytes);
         for _ in 0..MOST_OPTIONS {
-            at = black_box(at);
             let kind = *ctx.packet::<u8>(at)?;
             if at >= end || kind == END {
                 break;

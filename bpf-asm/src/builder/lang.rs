@@ -18,6 +18,7 @@ pub(crate) mod flow;
 mod foreign;
 pub(crate) mod globals;
 pub(crate) mod helpers;
+mod hiding;
 pub(crate) mod hooks;
 mod indexes;
 mod invocations;

@@ -4,7 +4,7 @@ use bpf_asm::builder::{BuildError, BuildErrorKind, OnWarning, program_for};
 use bpf_asm::lang::*;
 use bpf_asm::program::Program;
 use bpf_asm::target::Target;
-use bpf_asm::verifier::cost;
+use bpf_asm::verifier::{MOST_INSTRUCTIONS, cost};
 
 const BUFFER: Array<[u8; 4096]> = Array::per_cpu("buffer", 1);
 const RING: RingBuf = RingBuf::new("ring", 1 << 16);
@@ -129,27 +129,30 @@ const SHAPES: [(Shape, [usize; 2]); 5] = [
     (texts, [1, 16]),
     (iovecs, [8, 256]),
 ];
+/// The shapes before the builder's.
+const IN_RUST: usize = 4;
 
 #[test]
-fn a_loop_with_too_many_paths_is_named_and_a_black_box_is_the_remedy() {
-    for (number, (shape, [few, many])) in SHAPES.into_iter().enumerate() {
-        let error = shape(&Target::common(), many, false).expect_err(&format!("shape {number}"));
-        let line = include_str!("paths.rs")
-            .lines()
-            .nth(error.line.line as usize - 1)
-            .unwrap();
-        assert_eq!(error.kind, BuildErrorKind::LoopPaths);
-        assert!(
-            line.contains("for ") || line.contains("loop_up_to"),
-            "{line}"
-        );
-        shape(&Target::common(), few, false).unwrap();
-        shape(&Target::common(), many, true).unwrap();
+fn the_builder_names_a_loop_with_too_many_paths_and_a_black_box_is_the_remedy() {
+    let error = iovecs(&Target::common(), 256, false).unwrap_err();
+    let line = include_str!("paths.rs")
+        .lines()
+        .nth(error.line.line as usize - 1)
+        .unwrap();
+    assert_eq!(error.kind, BuildErrorKind::LoopPaths);
+    assert!(line.contains("loop_up_to"), "{line}");
+    iovecs(&Target::common(), 256, true).unwrap();
+}
+
+#[test]
+fn building_hides_the_numbers_that_multiply_the_paths() {
+    for (shape, [_, many]) in &SHAPES[..IN_RUST] {
+        super::helpers::loads(shape(&Target::common(), *many, false));
     }
 }
 
 #[test]
-fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
+fn the_estimate_refuses_what_linux_6_1_does_and_the_rest_loads() {
     if !electrode_testkit::require_root() {
         return;
     }
@@ -157,22 +160,24 @@ fn what_builds_loads_and_linux_6_1_refuses_the_rest() {
     let unchecked = Target::common().without_path_check();
     for (shape, [few, many]) in SHAPES {
         for (bound, hides) in [(few, false), (many, true), (many, false)] {
-            let builds = shape(&Target::common(), bound, hides).is_ok();
-            if builds || release.starts_with("6.1.") {
-                let program = shape(&unchecked, bound, hides).unwrap();
-                let (name, loaded) = (&program.main.name, crate::hooks::load::load(&program));
+            let program = shape(&unchecked, bound, hides).unwrap();
+            let cost = cost(&program.main).unwrap();
+            let (name, estimated, at_worst) =
+                (&program.main.name, cost.instructions, cost.at_worst);
+            let is_accepted = at_worst <= MOST_INSTRUCTIONS;
+            assert_eq!(is_accepted, bound == few || hides, "{name}");
+            if is_accepted || release.starts_with("6.1.") {
+                let loaded = crate::hooks::load::load(&program);
                 let verified = loaded.as_ref().ok().and_then(|ebpf| {
                     ebpf.program(name)?
                         .info()
                         .ok()?
                         .verified_instruction_count()
                 });
-                let cost = cost(&program.main).unwrap();
-                let (estimated, at_worst) = (cost.instructions, cost.at_worst);
                 println!(
                     "{name}, {bound}, {hides}: estimated {estimated}, at worst {at_worst}, verified {verified:?}"
                 );
-                assert_eq!(loaded.is_ok(), builds, "{name}");
+                assert_eq!(loaded.is_ok(), is_accepted, "{name}");
             }
         }
     }

@@ -141,8 +141,8 @@ impl Writer<'_> {
                 self.for_loop(frame, label, bound, pattern, source, body)?
             }
             Expr::Break(label, value) => {
-                let mut ways = self.ways(frame, value);
-                frame.jumps[label].breaks.append(&mut ways);
+                let ways = self.ways(frame, value);
+                frame.jumps[label].breaks.append(&mut self.leaving(ways));
                 return None;
             }
             Expr::Continue(label) => {
@@ -153,6 +153,10 @@ impl Writer<'_> {
             }
             Expr::Return(value) => {
                 let mut ways = self.ways(frame, value);
+                // The verifier has to know a verdict.
+                if !std::ptr::addr_eq(frame.written, self.program) {
+                    ways = self.leaving(ways);
+                }
                 frame.returns.append(&mut ways);
                 return None;
             }

@@ -67,6 +67,7 @@ pub fn build<K: Kind, R: Verdict<K>>(
         _ => Operand::Const(0),
     };
     let mut learned = Learned::default();
+    let mut too_many_paths = None;
     loop {
         let program = program_for(target, hook, name, |f| {
             let body = f.body;
@@ -100,16 +101,23 @@ pub fn build<K: Kind, R: Verdict<K>>(
         if std::mem::take(&mut learned.needs_another_pass) {
             continue;
         }
-        let may_yet_build = |error: &BuildError| {
-            matches!(
-                error.kind,
-                BuildErrorKind::StackOverflow { .. } | BuildErrorKind::Misuse(_)
-            )
+        let error = match program {
+            Ok(program) => return Ok(super::log::with_ring(program, written, target)),
+            Err(error) => error,
         };
-        if learned.is_thorough || !program.as_ref().is_err_and(may_yet_build) {
-            return program.map(|program| super::log::with_ring(program, written, target));
+        match (&error.kind, learned.hiding.next()) {
+            (BuildErrorKind::StackOverflow { .. } | BuildErrorKind::Misuse(_), _)
+                if !learned.is_thorough =>
+            {
+                learned.is_thorough = true
+            }
+            (BuildErrorKind::LoopPaths, Some(more)) => {
+                learned.hiding = more;
+                too_many_paths.get_or_insert(error);
+            }
+            // Hiding adds code, so its own errors would mislead.
+            _ => return Err(too_many_paths.unwrap_or(error)),
         }
-        learned.is_thorough = true;
     }
 }
 

@@ -1,5 +1,6 @@
 //! The code of loops. Each has a bound that the verifier can see.
 
+use super::hiding::Hiding;
 use super::tree::{Cmp, Expr, Op, Pattern, Source};
 use super::value::{Int, IntTy, Value};
 use super::writer::{Frame, Jumps, Ways, Writer};
@@ -80,6 +81,7 @@ impl Writer<'_> {
             Source::Range(start, end, is_inclusive) => {
                 let ends = [self.number(frame, start)?, self.number(frame, end)?];
                 self.range(each.bound, ends, *is_inclusive, |writer, number| {
+                    let number = writer.hidden(Hiding::Counters, number);
                     writer.iteration(frame, each, Value::Int(number))
                 })?
             }
@@ -145,6 +147,7 @@ impl Writer<'_> {
         if bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
             return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, shorten the slice or use `take(64)`, or write `#[bound(64)]` before it");
         }
+        let end = self.hidden(Hiding::Results, end);
         let mut skipped = Vec::new();
         let enters = self.require(
             if is_inclusive { Cmp::Le } else { Cmp::Lt },

@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::chunks;
 use super::copies::Region;
+use super::hiding::Hiding;
 use super::value::{Chunk, Foreign, Form, Int, IntTy, Memory, Place, Ty, Value};
 use super::writer::{NO_ADDRESS, Writer};
 use crate::builder::checks::check_at_most;
@@ -132,7 +133,15 @@ impl Writer<'_> {
             self.check_timer(*memory)?;
         }
         match (place, value) {
-            (Place::Register(_, register), Value::Int(int)) => {
+            (Place::Register(_, register), Value::Int(mut int)) => {
+                let depth = self.body.state.borrow().depth;
+                if self
+                    .depths
+                    .get(register)
+                    .is_some_and(|declared| *declared < depth)
+                {
+                    int = self.hidden(Hiding::Results, int);
+                }
                 self.body.copy(*register, int.operand);
                 if let Some(point) = self.point().filter(|_| self.learned.is_thorough) {
                     self.assigned.insert(*register, (int.operand, point));
@@ -218,7 +227,11 @@ impl Writer<'_> {
     fn storage(&mut self, ty: Option<Ty>, value: Option<&Value>, is_scoped: bool) -> Option<Place> {
         let body = self.body;
         Some(match (ty.or_else(|| value?.ty()), value) {
-            (Some(Ty::Int(ty)), _) => Place::Register(ty, body.fresh_variable(false, ty.mask())),
+            (Some(Ty::Int(ty)), _) => {
+                let register = body.fresh_variable(false, ty.mask());
+                self.depths.insert(register, body.state.borrow().depth);
+                Place::Register(ty, register)
+            }
             (Some(ty @ (Ty::Array(..) | Ty::Struct { .. })), _) => Place::Memory(if is_scoped {
                 self.scoped_buffer(ty)
             } else {

@@ -141,6 +141,7 @@ pub(super) struct Learned {
     pub(super) needs_another_pass: bool,
     /// Whether the program was refused without the analyses that take time: of live buffers, and of assigned numbers.
     pub(super) is_thorough: bool,
+    pub(super) hiding: super::hiding::Hiding,
 }
 
 impl Writer<'_> {

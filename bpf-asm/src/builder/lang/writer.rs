@@ -91,6 +91,8 @@ pub struct Writer<'f> {
     pub(super) made: RefCell<HashMap<usize, Point>>,
     /// The last number that was assigned to each variable, and the point after that.
     pub(super) assigned: HashMap<Reg, (Operand, Point)>,
+    /// The number of loops around the declaration of each variable with a number.
+    pub(super) depths: HashMap<Reg, u32>,
     /// The size of each ring record, by the register with its start.
     pub(super) record_bytes: HashMap<Reg, usize>,
     /// Variables that a helper writes through a copy in memory.
@@ -142,6 +144,7 @@ impl<'f> Writer<'f> {
             free: Vec::new(),
             made: RefCell::default(),
             assigned: HashMap::new(),
+            depths: HashMap::new(),
             record_bytes: HashMap::new(),
             lent: Vec::new(),
             repeated: 0,
