@@ -10,7 +10,7 @@ use syn::{Item, Result, Stmt, Type};
 
 use crate::expression::both;
 use crate::item::check_declared;
-use crate::pattern::has_inner_alternatives;
+use crate::pattern::{flattened, has_inner_alternatives};
 use crate::translator::{Both, Label, Owner, Translator, generated, internal, refuse, unzip};
 
 /// The pattern of a `let`, and its type if it has one.
@@ -238,9 +238,10 @@ impl Translator {
         let mut arms = Vec::new();
         for arm in &expr.arms {
             arms.push(self.scoped(|this| {
-                let pattern = this.pattern(&arm.pat)?;
+                let flat = flattened(&arm.pat);
+                let pattern = this.pattern(&flat)?;
                 let (guard, condition) = match &arm.guard {
-                    Some(_) if has_inner_alternatives(&arm.pat) => {
+                    Some(_) if has_inner_alternatives(&flat) => {
                         return refuse(
                             &arm.pat,
                             "before a guard, `|` has to be outermost: `Some(1) | Some(2) if ..`",

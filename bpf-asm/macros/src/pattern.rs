@@ -16,6 +16,27 @@ struct Bindings {
     types: Option<TokenStream>,
 }
 
+/// The same pattern without the parentheses around its outer alternatives, which a macro's argument has.
+pub(crate) fn flattened(pattern: &Pat) -> Pat {
+    match pattern {
+        Pat::Paren(inner) => flattened(&inner.pat),
+        Pat::Or(alternatives) => {
+            let cases = alternatives
+                .cases
+                .iter()
+                .flat_map(|case| match flattened(case) {
+                    Pat::Or(inner) => inner.cases.into_iter().collect(),
+                    single => vec![single],
+                });
+            Pat::Or(syn::PatOr {
+                cases: cases.collect(),
+                ..alternatives.clone()
+            })
+        }
+        other => other.clone(),
+    }
+}
+
 /// Whether a `|` is inside another pattern.
 pub(crate) fn has_inner_alternatives(pattern: &Pat) -> bool {
     fn has_any(pattern: &Pat) -> bool {
