@@ -9,16 +9,24 @@ use bpf_asm::insn::Insn;
 use bpf_asm::interpreter::{EventInput, FaultKind, Input, Machine, OutputKind};
 use bpf_asm::lang::*;
 
-/// The words in the language's source, so that no list here can miss a new helper.
+/// The texts of some modules of the language. They are compiled in, since a virtual machine has no sources.
+macro_rules! sources {
+    ($($module:ident)*) => {
+        [$(include_str!(concat!("../../src/builder/lang/", stringify!($module), ".rs"))),*]
+    };
+}
+
+/// The words in the language's source, so that no list of helpers here can miss a new one.
 fn words_of_the_language() -> BTreeSet<String> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/builder/lang");
-    let paths = std::fs::read_dir(folder).unwrap();
-    let files = paths
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.is_file());
-    let text: String = files
-        .map(|path| std::fs::read_to_string(path).unwrap())
-        .collect();
+    let sources = sources! {
+        accesses actions bridge callee checksums chunks copies enums equality expressions flow foreign globals helpers
+        hiding hooks indexes invocations iterators kfuncs log log_reader loops maps methods numbers open packets parts
+        patterns places records references reloads rivals shadow slices special_maps spills stack sums text timers tree
+        types value writer
+    };
+    let modules = include_str!("../../src/builder/lang.rs").matches("mod ");
+    assert_eq!(sources.len(), modules.count(), "add the new module above");
+    let text = sources.concat();
     let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words.map(str::to_owned).collect()
 }

@@ -145,7 +145,7 @@ fn the_builder_names_a_loop_with_too_many_paths_and_a_black_box_is_the_remedy() 
 }
 
 #[test]
-fn building_hides_the_numbers_that_multiply_the_paths() {
+fn building_hides_the_numbers_that_make_too_many_paths() {
     for (shape, [_, many]) in &SHAPES[..IN_RUST] {
         super::helpers::loads(shape(&Target::common(), *many, false));
     }

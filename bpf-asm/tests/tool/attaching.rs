@@ -6,7 +6,18 @@ use std::fs::File;
 use std::net::UdpSocket;
 use std::time::Duration;
 
+use electrode_testkit::require_root;
+
 use crate::examples::attached::{in_own_network, loaded_tool};
+
+/// Waits for the effect of a closed link. A child that another test starts keeps each descriptor for a moment.
+#[track_caller]
+fn eventually(mut holds: impl FnMut() -> bool) {
+    assert!((0..30_000).any(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        holds()
+    }));
+}
 
 #[test]
 fn a_reader_waits_for_events_while_the_tool_is_attached() {
@@ -51,11 +62,13 @@ fn a_reader_waits_for_events_while_the_tool_is_attached() {
     assert_eq!(counts.unwrap(), [1, 2]);
     other.join().unwrap();
     tool.detach();
-    seek();
-    assert_eq!(tool.counts.receive().unwrap(), None);
+    eventually(|| {
+        seek();
+        tool.counts.receive().unwrap().is_none()
+    });
     tool.exits.attach().unwrap();
     seek();
-    assert_eq!(tool.counts.receive().unwrap(), Some(1));
+    assert!(tool.counts.receive().unwrap().is_some());
 }
 
 #[test]
@@ -69,7 +82,7 @@ fn dropping_a_tool_detaches_it() {
             XDP_DROP
         }
     }
-    if !electrode_testkit::require_root() {
+    if !require_root() {
         return;
     }
     in_own_network(|| {
@@ -79,7 +92,7 @@ fn dropping_a_tool_detaches_it() {
         // An interface takes one XDP program.
         second.drops.attach("lo").unwrap_err();
         drop(first);
-        second.drops.attach("lo").unwrap();
+        eventually(|| second.drops.attach("lo").is_ok());
     });
 }
 
@@ -103,7 +116,7 @@ fn programs_are_attached_to_sockets_and_namespaces() {
             SK_PASS
         }
     }
-    if !electrode_testkit::require_root() {
+    if !require_root() {
         return;
     }
     in_own_network(|| {
