@@ -28,7 +28,7 @@
 //!
 //! | the type has | which is |
 //! | --- | --- |
-//! | `load(..)`, with the feature `kernel` | [`Built::load`] |
+//! | `load(..)`, with the feature `kernel` | `load` of [`Built`] |
 //! | `on_harness(..)` | [`Built::on_harness`] |
 //! | `build(..)` | a [`Built`] |
 //! | a field for each program | a [`Loaded`], with the methods of its hook |
