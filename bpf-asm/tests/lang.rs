@@ -1,10 +1,13 @@
 //! Programs in ordinary Rust. `testing/bpf-oracle` compares their arithmetic and control flow with
 //! rustc's; these tests cover what has no native counterpart.
 
+mod advice;
 mod contexts;
 mod copies;
 mod errors;
+mod harness;
 mod helpers;
+mod hiding;
 pub(crate) mod kernel;
 mod loading;
 mod log;
@@ -12,8 +15,10 @@ mod maps;
 mod meaning;
 mod more_tools;
 mod paths;
+mod stack;
 mod structs;
 mod sums;
+mod timers;
 mod tools;
 
 use aya::programs::{TestRun, TestRunOptions, Xdp};

@@ -13,8 +13,8 @@ use syn::{
 use crate::translator::{Both, Owner, Translator, generated, internal, refuse};
 
 /// The arguments of `#[program]`.
-struct Options {
-    hook: Expr,
+pub(crate) struct Options {
+    pub(crate) hook: Expr,
     otherwise: Option<Expr>,
     name: Option<Expr>,
     target: Option<Expr>,
@@ -106,8 +106,9 @@ fn check_attributes(tokens: TokenStream) -> Result<()> {
     for token in tokens {
         if let TokenTree::Group(group) = &token {
             let first = group.stream().into_iter().next();
-            let is_bound = first.is_some_and(|first| first.to_string() == "bound");
-            if follows_hash && group.delimiter() == Delimiter::Bracket && !is_bound {
+            let is_allowed =
+                first.is_some_and(|first| ["bound", "doc"].contains(&first.to_string().as_str()));
+            if follows_hash && group.delimiter() == Delimiter::Bracket && !is_allowed {
                 return refuse(
                     group,
                     "the only attribute inside a program is `#[bound(..)]`: move this to the function, or use \
@@ -137,7 +138,7 @@ fn allowed() -> TokenStream {
     quote!(#[allow(unused_parens, unused_braces, non_shorthand_field_patterns, clippy::redundant_pattern, clippy::double_parens, clippy::diverging_sub_expression)])
 }
 
-fn is_context(ty: &Type) -> bool {
+pub(crate) fn is_context(ty: &Type) -> bool {
     match ty {
         Type::Reference(it) => is_context(&it.elem),
         Type::Group(it) => is_context(&it.elem),

@@ -13,10 +13,11 @@ use super::value::{Memory, Place, Ty, Value};
 use super::writer::Writer;
 use crate::builder::ir::{Arg, Base, Operand};
 use crate::builder::{
-    BuildError, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt, CgroupSysctl,
-    Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall, Lsm, PerfEvent,
-    RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe, SleepableUretprobe,
-    SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp, program_for,
+    BuildError, BuildErrorKind, CgroupDevice, CgroupSkb, CgroupSock, CgroupSockAddr, CgroupSockopt,
+    CgroupSysctl, Fentry, Fexit, Function, Iter, Kind, Kprobe, Kretprobe, Kretsyscall, Ksyscall,
+    Lsm, PerfEvent, Ptr, RawTracepoint, SkLookup, SkMsg, SkReuseport, SkSkb, SleepableUprobe,
+    SleepableUretprobe, SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Val, Xdp,
+    program_for,
 };
 use crate::program::Program;
 use crate::target::Target;
@@ -66,6 +67,7 @@ pub fn build<K: Kind, R: Verdict<K>>(
         _ => Operand::Const(0),
     };
     let mut learned = Learned::default();
+    let mut too_many_paths = None;
     loop {
         let program = program_for(target, hook, name, |f| {
             let body = f.body;
@@ -96,8 +98,25 @@ pub fn build<K: Kind, R: Verdict<K>>(
                 writer.fail::<()>("this pass isn't compiled");
             }
         });
-        if !std::mem::take(&mut learned.needs_another_pass) {
-            return program;
+        if std::mem::take(&mut learned.needs_another_pass) {
+            continue;
+        }
+        let error = match program {
+            Ok(program) => return Ok(super::log::with_ring(program, written, target)),
+            Err(error) => error,
+        };
+        match (&error.kind, learned.hiding.next()) {
+            (BuildErrorKind::StackOverflow { .. } | BuildErrorKind::Misuse(_), _)
+                if !learned.is_thorough =>
+            {
+                learned.is_thorough = true
+            }
+            (BuildErrorKind::LoopPaths, Some(more)) => {
+                learned.hiding = more;
+                too_many_paths.get_or_insert(error);
+            }
+            // Hiding adds code, so its own errors would mislead.
+            _ => return Err(too_many_paths.unwrap_or(error)),
         }
     }
 }
@@ -105,6 +124,9 @@ pub fn build<K: Kind, R: Verdict<K>>(
 impl Writer<'_> {
     /// Runs after a whole function is written.
     pub(super) fn finish(&mut self) -> Learned {
+        if self.learned.is_thorough {
+            self.share_buffers();
+        }
         self.check_long_copies();
         self.discard_at_panics();
         self.avoid_spills();
@@ -194,7 +216,8 @@ impl Ctx<Iter> {
     /// Appends to the iterator's output. Gives false if there is no room.
     pub fn output<T: Data>(&self, _data: &T) -> Bpf<bool, impl Code + use<T>> {
         native!(|writer, _, data| {
-            let data = <&T>::lower(writer, data);
+            let memory = writer.readable(data, Writer::buffer)?;
+            let data = Ptr::<T>::new(writer.body, memory.base, memory.offset);
             writer.succeeded(Function::<Iter>::of(writer.body).output(data))
         })
     }

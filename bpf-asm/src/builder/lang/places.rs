@@ -4,12 +4,13 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::chunks;
 use super::copies::Region;
+use super::hiding::Hiding;
 use super::value::{Chunk, Foreign, Form, Int, IntTy, Memory, Place, Ty, Value};
 use super::writer::{NO_ADDRESS, Writer};
 use crate::builder::checks::check_at_most;
 use crate::builder::copy::MOST_BYTES;
 use crate::builder::error::BuildErrorKind;
-use crate::builder::ir::{Base, Op, Operand};
+use crate::builder::ir::{Base, Op, Operand, Reg};
 use crate::builder::remote::Access;
 use crate::program::{RODATA, Shape};
 
@@ -44,7 +45,7 @@ impl Writer<'_> {
         self.accesses.read(place);
         Some(match place {
             Place::Fixed(value) => value.clone(),
-            Place::Register(ty, register) => Value::Int(self.snapshot(*ty, *register, ty.mask())),
+            Place::Register(ty, register) => Value::Int(self.current(*ty, *register)),
             Place::Tuple(places) => Value::Tuple(
                 places
                     .iter()
@@ -63,6 +64,19 @@ impl Writer<'_> {
             }
             Place::Foreign(foreign) => self.read_foreign(*foreign)?,
         })
+    }
+
+    /// A variable's number. It keeps the bound of the last assignment, if every path to here comes from that one.
+    fn current(&self, ty: IntTy, register: Reg) -> Int {
+        let leaves_it = |op: &Op| op.assigned() != Some(register);
+        match self.assigned.get(&register) {
+            Some(&(number, point))
+                if self.body.max(number) < ty.mask() && self.is_quiet_since(point, &leaves_it) =>
+            {
+                ty.with(number)
+            }
+            _ => self.snapshot(ty, register, ty.mask()),
+        }
     }
 
     pub(super) fn check_copyable(&self, memory: Memory) -> Option<()> {
@@ -116,10 +130,22 @@ impl Writer<'_> {
         self.accesses.write(place);
         if let Place::Memory(memory) = place {
             self.check_packet_write(*memory)?;
+            self.check_timer(*memory)?;
         }
         match (place, value) {
-            (Place::Register(_, register), Value::Int(int)) => {
-                self.body.copy(*register, int.operand)
+            (Place::Register(_, register), Value::Int(mut int)) => {
+                let depth = self.body.state.borrow().depth;
+                if self
+                    .depths
+                    .get(register)
+                    .is_some_and(|declared| *declared < depth)
+                {
+                    int = self.hidden(Hiding::Results, int);
+                }
+                self.body.copy(*register, int.operand);
+                if let Some(point) = self.point().filter(|_| self.learned.is_thorough) {
+                    self.assigned.insert(*register, (int.operand, point));
+                }
             }
             (Place::Tuple(places), Value::Tuple(values)) => {
                 places
@@ -191,10 +217,21 @@ impl Writer<'_> {
         Some(place)
     }
 
+    /// A variable without a value. It holds zeros, since building doesn't know that rustc has checked each path.
+    pub(super) fn unassigned(&mut self, ty: Ty) -> Option<Place> {
+        let place = self.storage(Some(ty), None, true)?;
+        self.clear(&place);
+        Some(place)
+    }
+
     fn storage(&mut self, ty: Option<Ty>, value: Option<&Value>, is_scoped: bool) -> Option<Place> {
         let body = self.body;
         Some(match (ty.or_else(|| value?.ty()), value) {
-            (Some(Ty::Int(ty)), _) => Place::Register(ty, body.fresh_variable(false, ty.mask())),
+            (Some(Ty::Int(ty)), _) => {
+                let register = body.fresh_variable(false, ty.mask());
+                self.depths.insert(register, body.state.borrow().depth);
+                Place::Register(ty, register)
+            }
             (Some(ty @ (Ty::Array(..) | Ty::Struct { .. })), _) => Place::Memory(if is_scoped {
                 self.scoped_buffer(ty)
             } else {

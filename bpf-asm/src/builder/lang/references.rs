@@ -32,9 +32,23 @@ impl Kinds {
     const KERNEL_POINTER: Kinds = Kinds(16 | 32);
     /// The own memory is a ring record on some path.
     pub(super) const RECORD: Kinds = Kinds(1 | 64);
+    /// The own memory begins within the timer of a map's value on some path.
+    pub(super) const TIMER: Kinds = Kinds(1 | 128);
 
     pub(super) fn is_own(self) -> bool {
-        self == Kinds::OWN || self == Kinds::RECORD
+        self.has(Kinds::OWN) && self.0 & !(Kinds::RECORD.0 | Kinds::TIMER.0) == 0
+    }
+
+    pub(super) fn has_all(self, kinds: Kinds) -> bool {
+        self.0 & kinds.0 == kinds.0
+    }
+
+    /// The kinds of the part at an offset.
+    pub(super) fn at(self, offset: usize) -> Kinds {
+        if offset < size_of::<super::timers::Timer>() {
+            return self;
+        }
+        Kinds(self.0 & (Kinds::OWN.0 | !Kinds::TIMER.0))
     }
 
     pub(super) fn has(self, kind: Kinds) -> bool {
@@ -125,6 +139,9 @@ pub(super) struct Learned {
     /// Loads the packet's ends, at the program's hook.
     pub(super) packet: Option<fn(&Body) -> Packet<'_>>,
     pub(super) needs_another_pass: bool,
+    /// Whether the program was refused without the analyses that take time: of live buffers, and of assigned numbers.
+    pub(super) is_thorough: bool,
+    pub(super) hiding: super::hiding::Hiding,
 }
 
 impl Writer<'_> {
@@ -366,6 +383,13 @@ impl Writer<'_> {
             targets: pointer.targets,
             provenance: pointer.provenance.filter(|_| !is_in_loop),
         };
+        // Only the record's own register can be submitted, and is checked for a use after that.
+        if let Some(record) = parts
+            .provenance
+            .and_then(|provenance| self.whole_record(ty, provenance))
+        {
+            return Some(Value::reference(Place::Memory(record)));
+        }
         self.reference_of(parts, |operand, max| self.bounded(operand, max))
     }
 

@@ -22,7 +22,7 @@ const TRANSLATOR: &str = of_bpf_asm!(
 
 /// The coercions of the Rust Reference, and the adjustments of receivers and patterns. No syntax
 /// shows them, so these are names of forms. Building refuses a `&&T`
-/// that is no argument: see `bpf-asm/tests/lang/errors.rs`.
+/// that is copied: see `bpf-asm/tests/lang/errors.rs`.
 const COERCIONS: &[&str] = &[
     "mutable to shared",
     "reborrow",
@@ -42,6 +42,8 @@ const COERCIONS: &[&str] = &[
     "borrowed receiver",
     "receiver that is a reference",
     "binding modes",
+    "reference to a slice variable",
+    "enum of references",
 ];
 
 /// Kinds that differ from others only by their place, or by an optional part. These are names of forms too.
@@ -54,6 +56,10 @@ const VARIETIES: &[&str] = &[
     "assignment to a tuple",
     "assignment to an array",
     "let without a value",
+    "pattern without a value",
+    "local constants",
+    "local function",
+    "names in capitals",
     "ref binding",
     "inner alternatives before a guard",
     "attribute",
@@ -63,6 +69,7 @@ const VARIETIES: &[&str] = &[
     "kept range",
     "string as a value",
     "own macro",
+    "macro arguments",
     "const fn",
     "other adapter",
     "converted error",
@@ -71,7 +78,7 @@ const VARIETIES: &[&str] = &[
     "own method with a built-in name",
 ];
 
-/// Only a `macro_rules!` makes a group, and `tests/lang/meaning.rs` of `bpf-asm` tests one. `builder!`
+/// Only a `macro_rules!` makes a group, so it is the form "macro arguments". `builder!`
 /// has no native counterpart, and its own random tests. `tests/lang/log.rs` compares logs with `format!`.
 const WITHOUT_NATIVE_TEXT: &[&str] = &[
     "Expr::Group",
