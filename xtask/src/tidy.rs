@@ -28,7 +28,7 @@ const UNSAFE: &[&str] = &[
     "bpf-asm/",
     "crates/cli/src/replica/allocator.rs",
     "crates/dataplane/",
-    "crates/store/tests/memory.rs",
+    "crates/store/tests/memory/main.rs",
     "testing/bench/src/network/tap.rs",
     "testing/sim/",
 ];

@@ -12,7 +12,6 @@
 #![forbid(unsafe_code)]
 
 pub mod acl;
-mod allocated;
 pub mod clock;
 mod headroom;
 mod job;

@@ -16,7 +16,6 @@ use electrode_vr::{
     StoredSettings,
 };
 
-use crate::allocated::Allocated;
 use crate::clock::ThreadClock;
 use crate::headroom::{Headroom, Resident};
 use crate::job::{Job, Workers};
@@ -37,7 +36,6 @@ pub struct Machine(Rc<Shared>);
 struct Shared {
     store: RefCell<Kv>,
     defragmentation: RefCell<Defragmentation>,
-    allocated: RefCell<Allocated>,
     workers: Workers,
     time_slice: TimeSlice,
     thread_clock: Cell<Option<ThreadClock>>,
@@ -83,7 +81,6 @@ impl Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
             defragmentation: RefCell::default(),
-            allocated: RefCell::default(),
             workers,
             time_slice: TimeSlice::default(),
             thread_clock: Cell::default(),
@@ -215,9 +212,6 @@ impl Machine {
     pub fn defragment(&self, bytes: usize) -> bool {
         let pass = &mut self.0.defragmentation.borrow_mut();
         let is_over = self.store_mut().defragment(pass, bytes);
-        let (sum, footprint) = (pass.allocated_bytes(), self.store().footprint());
-        let mut allocated = self.0.allocated.borrow_mut();
-        allocated.after_step(sum, footprint, is_over);
         self.0.is_defragmenting.set(!is_over);
         is_over
     }
@@ -226,12 +220,6 @@ impl Machine {
     #[must_use]
     pub fn defragmented_bytes(&self) -> u64 {
         self.0.defragmentation.borrow().moved_bytes()
-    }
-
-    /// The bytes of the store's allocations: the last sum of a pass, which follows the footprint until the next one.
-    #[must_use]
-    pub fn allocated_bytes(&self) -> u64 {
-        self.0.allocated.borrow().at(self.store().footprint())
     }
 
     /// Whether the group's setting `read-leases` is `all`.

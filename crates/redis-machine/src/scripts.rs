@@ -255,9 +255,13 @@ impl Run {
                     Err(result) => result,
                 }
             }
-            Kind::Part | Kind::Effects | Kind::Index | Kind::Evict | Kind::Uses | Kind::Cluster => {
-                Results::refusal("ERR clients can't send this operation")
-            }
+            Kind::Part
+            | Kind::Effects
+            | Kind::Index
+            | Kind::Evict
+            | Kind::Uses
+            | Kind::Cluster
+            | Kind::Memory => Results::refusal("ERR clients can't send this operation"),
         };
         let stopwatch = std::mem::take(&mut self.stage().stopwatch);
         Ok((

@@ -27,6 +27,7 @@ mod idle;
 mod lagging;
 mod leased;
 mod link;
+mod memory;
 mod old_levels;
 mod ops;
 mod outcomes;
@@ -69,6 +70,7 @@ use idle::IdleClients;
 use lagging::GroupClock;
 use leased::LeasedReads;
 use link::Link;
+use memory::MemoryReports;
 use ops::Ops;
 use presence::Presence;
 use reads::Reads;
@@ -205,6 +207,7 @@ pub struct RedisServer {
     freshness: Freshness,
     presence: Presence,
     disks: DiskReports,
+    memory: MemoryReports,
     sharding: Sharding,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
     is_idle: bool,
@@ -252,6 +255,7 @@ impl RedisServer {
             freshness: Freshness::default(),
             presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
             disks: DiskReports::default(),
+            memory: MemoryReports::default(),
             sharding: Sharding::new(!entropy[0]),
             is_idle: false,
             service: Service::new(settings, machine, random.next()),
@@ -295,6 +299,7 @@ impl RedisServer {
             && self.disks.is_reported(&self.service, replica)
             && self.standing.view == replica.view
             && self.standing.leads == replica.leads
+            && MemoryReports::due(&self.service, replica).is_none()
         {
             replica.replies.clear();
             return Interest::default();
@@ -386,6 +391,7 @@ impl RedisServer {
         self.own.poll(context, replica);
         self.presence.poll(context, replica);
         self.disks.poll(context, replica);
+        self.memory.poll(context, replica);
         if let Some(evictor) = &mut self.evictor {
             evictor.poll(context);
         }
@@ -404,6 +410,7 @@ impl RedisServer {
             self.own.deadline(),
             self.presence.deadline(&self.service),
             self.disks.deadline(),
+            self.memory.deadline(),
             self.evictor.as_deref().and_then(Evictor::deadline),
         ];
         Time::earliest(&deadlines)

@@ -13,6 +13,7 @@
 //! evict:    bytes that may stay (8) | for each key three words: database (1), key, version (8)
 //! uses:     for each key its hash (8)
 //! cluster:  a `cluster::Op` in postcard's format
+//! memory:   a replica's measurement in postcard's format
 //! result:   kind (1) | for each unit that was begun: outcome (1) | commands (4) | length (4) | answers
 //! ```
 
@@ -60,6 +61,8 @@ pub enum Kind {
     Uses = 14,
     /// A [`cluster::Op`](crate::cluster::Op). All but the read are admin requests, and every replica executes them.
     Cluster = 15,
+    /// A replica's [`Measurement`](crate::Measurement). It is an admin request, and every replica executes it.
+    Memory = 16,
 }
 
 bitflags::bitflags! {
@@ -105,6 +108,7 @@ impl Header {
             Kind::Evict,
             Kind::Uses,
             Kind::Cluster,
+            Kind::Memory,
         ];
         let header = Header {
             kind: kinds.into_iter().find(|known| *known as u8 == *kind)?,
@@ -113,7 +117,12 @@ impl Header {
         };
         let is_plain_admin = header.marks & (Marks::ADMIN | Marks::AT_PRIMARY) == Marks::ADMIN;
         let is_report = header.marks.is_empty() && body == [0];
-        (header.kind != Kind::Cluster || is_plain_admin || is_report).then_some((header, body))
+        let is_valid = match header.kind {
+            Kind::Cluster => is_plain_admin || is_report,
+            Kind::Memory => is_plain_admin,
+            _ => true,
+        };
+        is_valid.then_some((header, body))
     }
 
     /// Its bytes.

@@ -6,6 +6,7 @@ pub(crate) mod eviction;
 mod keys;
 pub(crate) mod listing;
 pub(crate) mod machine;
+pub(crate) mod measurement;
 pub(crate) mod migrated;
 pub(crate) mod quota;
 pub(crate) mod shared_string;

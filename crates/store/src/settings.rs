@@ -34,7 +34,7 @@ pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
 /// The [footprint](Kv::footprint) that a replica with this memory limit has room for.
 #[must_use]
 pub fn footprint_within(memory_limit: u64) -> u64 {
-    Quota::footprint_within(memory_limit)
+    Quota::footprint_within(memory_limit, true)
 }
 
 /// The fields that the store itself needs.
@@ -85,9 +85,10 @@ impl Settings {
         let memory_limit = parsed(space, MEMORY_LIMIT).filter(|bytes| *bytes > 0);
         let is_disk_full = field(space, KEY, DISK_FULL) == Some("yes");
         let has_limit = bytes.or(memory_limit).is_some();
+        let within = |limit| Quota::footprint_within(limit, space.measured.is_some());
         let quota = Quota {
             bytes: bytes.unwrap_or(u64::MAX),
-            footprint: memory_limit.map_or(u64::MAX, Quota::footprint_within),
+            footprint: memory_limit.map_or(u64::MAX, within),
             policy: if has_limit {
                 policy
             } else {

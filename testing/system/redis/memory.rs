@@ -159,6 +159,74 @@ fn nothing_that_clients_make_grow_gets_a_replica_killed() {
     group.check_running().unwrap();
 }
 
+/// A number of INFO's section on memory.
+fn info(connection: &mut Connection, name: &str) -> u64 {
+    let info: redis::InfoDict = command(&["INFO", "memory"]).query(connection).unwrap();
+    info.get(name).unwrap()
+}
+
+/// Sends the commands for ever new numbers until one is refused.
+fn fill_with(connection: &mut Connection, line: &str) {
+    for round in 0..2000 {
+        let mut pipeline = redis::pipe();
+        for number in 500 * round..500 * (round + 1) {
+            let line = line.replace('#', &number.to_string());
+            pipeline.add_command(command(&line.split(' ').collect::<Vec<_>>()));
+        }
+        if let refused @ Err(_) = pipeline.exec(connection) {
+            return assert_no_room(refused);
+        }
+    }
+    panic!("the store is never full");
+}
+
+#[test]
+fn the_limit_follows_real_memory_through_a_failover_a_restart_and_a_recovery() {
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards],
+        "it fills a limit of its own at one process",
+    ) || !root_or_skip("memory cgroups")
+    {
+        return;
+    }
+    let mut group = Group::start_with(&["--durability=disk", "--memory-limit-mib=256"]);
+    let confine = |group: &Group, replica| {
+        Some(MemoryLimit::new(group.pid(replica).unwrap(), LIMIT / 4 * 5).unwrap())
+    };
+    let mut cgroups = [0, 1, 2].map(|replica| confine(&group, replica));
+    let long = "x".repeat(260);
+    // The estimate is too high for the first, and too low for the second.
+    for (line, loses_state) in [
+        (format!("XADD readings * {long} 1 value {long}"), false),
+        (format!("HSETEX user:# EX 9000 FIELDS 1 {long} #"), true),
+    ] {
+        let client = redis::Client::open(group.addresses.url(group.primary())).unwrap();
+        let connection = &mut client.get_connection().unwrap();
+        command(&["FLUSHALL"]).exec(connection).unwrap();
+        // Long strings fill most of the limit sooner.
+        (0..150).for_each(|key| connection.set(key, vec![1_u8; 900_000]).unwrap());
+        fill_with(connection, &line);
+        let most = info(connection, "maxmemory_footprint");
+        let percent = 100 * info(connection, "used_memory_allocated") / most;
+        assert!((98..=102).contains(&percent), "{percent} %: {line}");
+
+        let lost = group.kill_primary();
+        cgroups[lost] = None;
+        if loses_state {
+            std::fs::remove_dir_all(group.state_dir(lost)).unwrap();
+        }
+        group.spawn(lost);
+        cgroups[lost] = confine(&group, lost);
+        group.wait_equal();
+        group.poll("the footprint of the largest replica", || {
+            let metrics = |name| (0..3).map(|replica| group.metric(replica, name)).max()?;
+            let largest = metrics("store_allocated_bytes")?;
+            (metrics("store_footprint_bytes")?.abs_diff(largest) < most / 100).then_some(())
+        });
+    }
+    group.check_running().unwrap();
+}
+
 /// The peak of a process's resident memory.
 fn peak_bytes(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();

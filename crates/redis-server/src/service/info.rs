@@ -136,7 +136,7 @@ impl Service {
             "used_memory_human": human(used),
             "used_memory_dataset": used,
             "used_memory_footprint": self.machine.store().footprint(),
-            "used_memory_allocated": self.machine.allocated_bytes(),
+            "used_memory_allocated": self.machine.store().allocated_bytes(),
             "active_defrag_moved_bytes": self.machine.defragmented_bytes(),
             "lazyfree_pending_objects": electrode_store::lazy_free::pending(),
             "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
@@ -169,7 +169,7 @@ impl Service {
             }
         }
         // Redis divides by what it has allocated, and an empty one has about a mebibyte.
-        let allocated = self.machine.allocated_bytes() + (1 << 20);
+        let allocated = self.machine.store().allocated_bytes() + (1 << 20);
         let ratio = resident.map(|resident| format!("{:.2}", resident as f64 / allocated as f64));
         fields.extend(ratio.map(|ratio| ("mem_fragmentation_ratio".into(), ratio)));
         fields

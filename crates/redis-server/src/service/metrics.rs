@@ -30,7 +30,7 @@ impl Service {
             ),
             (
                 "store_footprint_bytes",
-                "Estimated memory of the keys and values, as the memory limit counts it.",
+                "Memory of the keys and values at the largest voter, as the memory limit counts it. Without a limit it is an estimate.",
                 store.footprint(),
             ),
             (
@@ -40,8 +40,8 @@ impl Service {
             ),
             (
                 "store_allocated_bytes",
-                "Memory that is allocated for the keys and values: the last count, scaled by the change of the footprint.",
-                self.machine.allocated_bytes(),
+                "Memory that this replica has allocated for the keys and values.",
+                store.allocated_bytes(),
             ),
             (
                 "store_defragmented_bytes_total",

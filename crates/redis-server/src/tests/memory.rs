@@ -8,7 +8,7 @@ use crate::{Machine, Settings, Workers};
 
 const MIB: usize = 1 << 20;
 
-/// Clients get about 70 MiB while the store is empty.
+/// Clients get about 74 MiB while the store is empty.
 fn limited(level: u32) -> (Lab, Stream) {
     let machine = Machine::new(Kv::default(), Workers::Threads);
     let mut lab = Lab::of(Settings::default(), machine, level);
@@ -34,7 +34,7 @@ fn open(clients: &[Stream]) -> usize {
 
 #[test]
 fn unread_replies_are_bounded_whether_they_are_long_or_short() {
-    for (length, count, most) in [(4 * MIB, 40, 18), (100_000, 500, 380)] {
+    for (length, count, most) in [(4 * MIB, 40, 18), (100_000, 500, 395)] {
         let (mut lab, client) = limited(level::LATEST);
         lab.say(&client, &command(&["set", "k", &"v".repeat(length)]));
         let clients = stalled(&mut lab, count, b"get k\r\n");
@@ -95,7 +95,7 @@ fn open_transactions_are_bounded() {
     let queued = (0..100)
         .take_while(|_| lab.say(&client, &set) == "+QUEUED ")
         .count();
-    assert!((40..72).contains(&queued), "{queued}");
+    assert!((40..75).contains(&queued), "{queued}");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
     ] {
         let (mut lab, client) = limited(level::LATEST);
         // This leaves 26 MiB for clients.
-        lab.say(&client, b"setrange filler 188000000 x\r\n");
+        lab.say(&client, b"setrange filler 198000000 x\r\n");
         let clients: Vec<_> = (0..55).map(|_| lab.connect()).collect();
         clients.iter().for_each(|client| client.send(&input));
         lab.is_broken = true;
@@ -155,7 +155,7 @@ fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
 #[test]
 fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
     let (mut lab, client) = limited(level::LATEST);
-    lab.say(&client, b"setrange filler 188000000 x\r\n");
+    lab.say(&client, b"setrange filler 198000000 x\r\n");
     let value = "v".repeat(15 * MIB);
     let atomic = |value, count| {
         [

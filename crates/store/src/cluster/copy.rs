@@ -102,15 +102,19 @@ impl Kv {
         self.space.clocks().elapsed.unwrap_or(0)
     }
 
-    /// The room that the keys of these slots take. This visits each of them.
+    /// The room that the keys of these slots take. This visits each of them. They get their share of the measured memory.
     #[must_use]
     pub fn size_of(&self, slots: &Ranges) -> Size {
         let keys = slots.iter().flat_map(|range| self.space.names_in(range));
         let entries = keys.filter_map(|key| self.space.database(0).stored(&key));
-        entries.fold(Size::default(), |sum, entry| Size {
+        let mut size = entries.fold(Size::default(), |sum, entry| Size {
             bytes: sum.bytes + entry.bytes(),
             footprint: sum.footprint + self.space.estimate().of(&entry),
-        })
+        });
+        let scaled = u128::from(size.footprint) * u128::from(self.footprint());
+        let share = scaled / u128::from(self.space.estimated().max(1));
+        size.footprint = u64::try_from(share).unwrap_or(u64::MAX);
+        size
     }
 }
 

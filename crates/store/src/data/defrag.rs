@@ -60,7 +60,6 @@ pub struct Pass {
     forwarded: BTreeMap<usize, Bytes>,
     /// How many more bytes may exist twice meanwhile. So many fit into the sparse pages.
     forward_room: u64,
-    allocated_bytes: Option<u64>,
     moved_bytes: u64,
 }
 
@@ -69,12 +68,6 @@ impl Pass {
     #[must_use]
     pub fn moved_bytes(&self) -> u64 {
         self.moved_bytes
-    }
-
-    /// The bytes of the store's allocations, as they were last added up.
-    #[must_use]
-    pub fn allocated_bytes(&self) -> Option<u64> {
-        self.allocated_bytes
     }
 
     /// Works as long as it takes to copy about so many bytes. Returns whether the pass is over; the next step then begins another.
@@ -86,7 +79,6 @@ impl Pass {
         }
         self.path.clear();
         (self.forwarded, self.forward_room) = (BTreeMap::new(), self.room);
-        self.allocated_bytes = Some(self.counted);
         self.is_moving = !self.is_moving && self.room > self.counted / WORTHWHILE;
         if !self.is_moving {
             (self.pages, self.counted, self.room) = Default::default();
@@ -117,13 +109,6 @@ impl Pass {
 
     pub(crate) fn all(&mut self, parts: &mut [&mut dyn Relocate]) {
         self.each(parts.len(), &mut |pass, at| parts[at].relocate(pass));
-    }
-
-    /// Visits allocations that share pages with the data, but don't count as [`Pass::allocated_bytes`].
-    pub(crate) fn uncounted(&mut self, visit: impl FnOnce(&mut Pass)) {
-        let counted = self.counted;
-        visit(self);
-        self.counted = counted;
     }
 
     /// Visits an allocation of so many bytes with so many references. If it is to be moved, `copy` does that, and returns the new address.

@@ -12,6 +12,7 @@
 use std::cmp::Ordering;
 use std::ops::{Deref, DerefMut};
 
+use super::allocated::{Allocated, rounded};
 use super::defrag::{Pass, Relocate};
 use super::tree::Raw;
 use super::value::{Bytes, hash_of};
@@ -381,6 +382,18 @@ impl<V> Spills<V> {
             Spills::Both(both) => {
                 let [_, value] = *both;
                 value
+            }
+        }
+    }
+}
+
+impl<V: Allocated> Allocated for Spills<V> {
+    #[inline]
+    fn allocated(&self) -> usize {
+        match self {
+            Spills::One(one) => one.allocated(),
+            Spills::Both(both) => {
+                rounded(size_of::<[V; 2]>()) + both[0].allocated() + both[1].allocated()
             }
         }
     }

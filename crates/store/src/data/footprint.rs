@@ -1,7 +1,8 @@
 //! An estimate of the memory that a key takes, for the memory limit.
 //!
 //! It decides which writes are refused, so it depends only on the content: not on a value's form, the
-//! allocator or the build. The numbers are part of the feature levels.
+//! allocator or the build. The numbers are part of the feature levels. From level 6 on [measurements](super::measured)
+//! correct its sum.
 
 use super::keyspace::Entry;
 use super::value::{LONG_OVERHEAD, ValueRef};

@@ -247,11 +247,9 @@ impl PartialEq for History {
 impl Relocate for History {
     fn relocate(&mut self, pass: &mut Pass) {
         pass.each(self.blocks.len(), &mut |pass, at| {
-            pass.uncounted(|pass| {
-                self.blocks[at].shared.iter().for_each(Value::prefetch);
-                pass.items(&mut self.blocks[at].shared, Relocate::relocate);
-                pass.buffer(&mut self.blocks[at].records);
-            });
+            self.blocks[at].shared.iter().for_each(Value::prefetch);
+            pass.items(&mut self.blocks[at].shared, Relocate::relocate);
+            pass.buffer(&mut self.blocks[at].records);
         });
     }
 }

@@ -17,10 +17,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use electrode_vr::Context;
 
+use super::allocated::Allocated;
 use super::clocks::Clocks;
 use super::defrag::{Pass, Relocate};
 use super::footprint::Estimate;
 use super::history::Recent;
+use super::measured::Measured;
 use super::tree::{Tree, TreePath};
 use super::value::{
     Bytes, Chunked, Kind, STRING_IN_ROW, SharedOp, Text, Value, ValueRef, hash_pair,
@@ -56,6 +58,8 @@ pub(crate) struct Keyspace {
     counts_groups: CountsGroups,
     /// Whether an op of level 5 has changed the footprint to [`Estimate::Packed`], for good.
     pub(crate) counts_packed: bool,
+    /// The measurements in the internal database, which correct the estimate from level 6 on.
+    pub(crate) measured: Option<Measured>,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
     slots: Slots,
@@ -117,6 +121,14 @@ pub(crate) fn digest_of_databases(digests: impl Iterator<Item = (u8, u64)>) -> u
 
 fn expiring_fields(value: ValueRef<'_>) -> usize {
     value.deadlines().map_or(0, |it| it.by_field().len())
+}
+
+/// Clients' keys count, as they do for the quota.
+impl Allocated for Keyspace {
+    fn allocated(&self) -> usize {
+        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
+        public.map(|(_, database)| database.allocated()).sum()
+    }
 }
 
 impl Relocate for Keyspace {
@@ -212,6 +224,12 @@ impl Keyspace {
 
     /// The bytes that count for the memory limit.
     pub(crate) fn footprint(&self) -> u64 {
+        let estimate = self.estimated();
+        (self.measured.as_ref()).map_or(estimate, |measured| measured.corrected(estimate))
+    }
+
+    /// The same from the content alone.
+    pub(crate) fn estimated(&self) -> u64 {
         let public = self.databases().filter(|(db, _)| *db != INTERNAL);
         public
             .map(|(_, database)| database.footprint(self.estimate()))

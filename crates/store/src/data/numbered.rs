@@ -18,6 +18,7 @@ const ROTATED: u32 = 1;
 impl Row for ByNumber {
     type View<'a> = (u64, Element<'a>);
     type Spill = Bytes;
+    const OWNS_SPILLS: bool = false;
 
     #[inline]
     fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {

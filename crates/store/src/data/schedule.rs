@@ -1,5 +1,6 @@
 //! Names in the order of their deadlines: the keys of a database, or the fields of a hash.
 
+use super::allocated::Allocated;
 use super::clocks::{Clocks, clock_of};
 use super::defrag::{Pass, Relocate};
 use super::element::Element;
@@ -9,6 +10,13 @@ use super::tree::{SortKey, Together, Tree};
 /// A tree for each clock. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Schedule([Tree<ByNumber>; 2]);
+
+impl Allocated for Schedule {
+    #[inline]
+    fn allocated(&self) -> usize {
+        self.0.iter().map(Tree::allocated).sum()
+    }
+}
 
 impl Relocate for Schedule {
     fn relocate(&mut self, pass: &mut Pass) {

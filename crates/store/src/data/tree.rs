@@ -24,6 +24,7 @@ use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
+use super::allocated::Allocated;
 use super::defrag::{Pass, Relocate};
 use super::element::{Element, IN_LEAF, Writer};
 
@@ -85,7 +86,7 @@ pub(crate) trait Row: Clone + Debug + 'static {
     /// What readers and writers see of a row.
     type View<'a>: Copy + Debug + PartialEq;
     /// It should be cheap to clone.
-    type Spill: Clone + Debug + Default + Relocate;
+    type Spill: Clone + Debug + Default + Relocate + Allocated;
 
     const TAGS: Tags = Tags::None;
     /// The limits of a leaf.
@@ -95,6 +96,8 @@ pub(crate) trait Row: Clone + Debug + 'static {
     const LONGEST: usize = IN_LEAF;
     /// Whether a leaf stores the start of its names only once. Such rows have no number, and begin as [`prefix`] says.
     const HAS_PREFIX: bool = false;
+    /// Whether its spills count as [`Allocated`]. A second order of the same names shares them with the first.
+    const OWNS_SPILLS: bool = true;
 
     fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_>;
     fn write(view: Self::View<'_>, out: &mut Writer) -> Option<Self::Spill>;
@@ -126,6 +129,8 @@ pub(crate) struct Tree<T: Row> {
     /// Number of its rows, and their bytes in a snapshot.
     count: usize,
     bytes: u64,
+    /// The allocations of its nodes and spills.
+    allocated: usize,
 }
 
 /// Where a row is, or would be inserted, as long as the tree doesn't change in any way.
@@ -166,8 +171,10 @@ impl TreePath {
 
 impl<T: Row> Default for Tree<T> {
     fn default() -> Tree<T> {
+        let root = Node::Leaf(Leaf::default());
         Tree {
-            root: Node::Leaf(Leaf::default()),
+            allocated: root.own_bytes(),
+            root,
             count: 0,
             bytes: 0,
         }
@@ -373,7 +380,9 @@ impl<T: Row> Tree<T> {
             .change((place.children, place.row()), edges, change, &mut right);
         self.count = self.count.wrapping_add_signed(growth.rows);
         self.bytes = self.bytes.wrapping_add_signed(growth.bytes);
+        self.allocated = self.allocated.wrapping_add_signed(growth.allocated);
         if let Some(right) = right {
+            self.allocated += right.node.own_bytes();
             let left = Child {
                 separator: Default::default(),
                 count: self.count - right.count,
@@ -381,10 +390,12 @@ impl<T: Row> Tree<T> {
                 node: self.root.clone(),
             };
             self.root = Node::Inner(Arc::new(Inner::of(vec![left, right])));
+            self.allocated += self.root.own_bytes();
         }
         while let Node::Inner(inner) = &self.root
             && let [only] = &inner.children[..]
         {
+            self.allocated -= self.root.own_bytes();
             self.root = only.node.clone();
         }
     }
@@ -481,6 +492,13 @@ impl<T: Row> Tree<T> {
     /// Whether something is only in this clone of it: to free that may take long.
     pub(crate) fn has_own_nodes(&self) -> bool {
         self.root.is_unique()
+    }
+}
+
+impl<T: Row> Allocated for Tree<T> {
+    #[inline]
+    fn allocated(&self) -> usize {
+        self.allocated
     }
 }
 

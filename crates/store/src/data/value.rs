@@ -20,6 +20,7 @@ use std::sync::LazyLock;
 use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
+use super::allocated::Allocated;
 use super::defrag::{Pass, Relocate};
 use super::tree::{Purpose, Row, Seen, SortKey, TOGETHER, Together, prefetch, prefetch_bytes};
 
@@ -162,6 +163,21 @@ impl Default for Value {
 impl PartialEq for Value {
     fn eq(&self, other: &Value) -> bool {
         self.view() == other.view()
+    }
+}
+
+impl Allocated for Value {
+    #[inline]
+    fn allocated(&self) -> usize {
+        match self {
+            Value::String(bytes) => bytes.allocated(),
+            Value::Chunked(chunked) => chunked.allocated(),
+            Value::List(list) => list.0.allocated(),
+            Value::Hash(hash) => hash.0.allocated(),
+            Value::Set(set) => set.0.allocated(),
+            Value::Sorted(sorted) => sorted.0.allocated(),
+            Value::Stream(stream) => stream.allocated(),
+        }
     }
 }
 

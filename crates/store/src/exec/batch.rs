@@ -77,7 +77,9 @@ impl Kv {
             Kind::Batch if header.marks.contains(Marks::AT_PRIMARY) => {
                 Results::refusal("ERR the primary can't run scripts")
             }
-            Kind::Cluster => unreachable!("it is executed elsewhere, and has no parts"),
+            Kind::Cluster | Kind::Memory => {
+                unreachable!("it is executed elsewhere, and has no parts")
+            }
             Kind::Batch | Kind::Part => self.apply_units(context, runner, body),
         };
         if result.len() <= MAX_REPLY_BYTES {

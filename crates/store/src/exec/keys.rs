@@ -47,6 +47,7 @@ impl Kv {
             };
         };
         match header.kind {
+            Kind::Memory => true,
             _ if header.marks.contains(Marks::ADMIN) => false,
             Kind::Batch => Unit::all(body).all(|unit| unit.all_commands(|it| of_command(it, name))),
             Kind::Effects => of_effects(body, name),

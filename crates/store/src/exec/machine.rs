@@ -76,6 +76,11 @@ impl StateMachine for Kv {
                 _ => KvResult::BadOperation.encode(),
             },
             Some((header, body))
+                if header.kind == batch::Kind::Memory && context.level >= level::MEASURED =>
+            {
+                self.apply_measurement(body)
+            }
+            Some((header, body))
                 if context.level >= level::BATCHES && !self.classify(op).is_admin =>
             {
                 self.apply_batch(context, header, body)
@@ -95,7 +100,9 @@ impl StateMachine for Kv {
     /// ask for its fencing token by WATCH.
     fn needs_disk(&self, op: &[u8]) -> bool {
         match Header::read(op) {
-            Some((header, _)) => header.marks.contains(Marks::ADMIN),
+            Some((header, _)) => {
+                header.marks.contains(Marks::ADMIN) && header.kind != batch::Kind::Memory
+            }
             None => {
                 op.first() != Some(&SINGLE)
                     && matches!(Operation::decode(op), Some(Operation::Pipeline(pipeline)) if pipeline.commands().any(|words| matches!(words[0], b"watch" | b"incrby")))
@@ -173,6 +180,7 @@ impl StateMachine for Kv {
         let mut snapshot = self.make_way_for(snapshot);
         snapshot.space.end_loading();
         (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
+        (snapshot.load_measured()).map_err(|problem| RestoreError(problem.into()))?;
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);

@@ -2,6 +2,7 @@
 
 use super::eviction::Policy;
 use crate::batch::{Header, Kind, Marks, commands::put_bytes};
+use crate::data::allocated::Allocated as _;
 use crate::data::keyspace::Keyspace;
 use crate::kv::{KvOp, KvResult, Operation};
 use crate::{Defragmentation, Kv};
@@ -30,8 +31,10 @@ const CEILING: (u64, u64) = (8, 20 << 20);
 /// Eviction is behind while a limit is exceeded by one part in so many.
 const BEHIND: u64 = 64;
 
-/// The memory of a replica without data. With a fifth of the limit, it is left for the log and for buffers.
+/// The memory of a replica without data. It is left for the log and for buffers, with one part in so many of the limit:
+/// while the data are only estimated, and once they are measured.
 const EMPTY_REPLICA: u64 = 16 << 20;
+const RESERVE: (u64, u64) = (5, 6);
 
 /// Clients' buffers get one part in so many of the footprint's limit, and one in so many of what is unused. A long
 /// command or reply is copied up to three times.
@@ -70,8 +73,9 @@ impl Quota {
     }
 
     /// The footprint that a process with this memory limit has room for.
-    pub(crate) fn footprint_within(limit: u64) -> u64 {
-        (limit - limit / 5).saturating_sub(EMPTY_REPLICA)
+    pub(crate) fn footprint_within(limit: u64, is_measured: bool) -> u64 {
+        let part = if is_measured { RESERVE.1 } else { RESERVE.0 };
+        (limit - limit / part).saturating_sub(EMPTY_REPLICA)
     }
 
     /// By how much each limit is exceeded, if it is reached.
@@ -153,10 +157,17 @@ impl Quota {
 }
 
 impl Kv {
-    /// An estimate of the memory of the keys and values, which is the same at all replicas.
+    /// The memory of the keys and values as the memory limit counts it, which is the same at all replicas: the last
+    /// [measurements](Kv::measurement), and the estimated change since.
     #[must_use]
     pub fn footprint(&self) -> u64 {
         self.space.footprint()
+    }
+
+    /// The bytes that this replica has allocated for the keys and values, and for its records of their uses.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        (self.space.allocated() + self.uses.allocated()) as u64
     }
 
     /// Whether a snapshot or another clone of it exists.

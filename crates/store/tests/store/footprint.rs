@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
-use electrode_store::{Defragmentation, Kv, Spool, level, settings};
+use electrode_store::{Kv, KvResult, Spool, Voter, level, settings};
 use electrode_test_commands::{Workload, all_shapes};
 use electrode_vr::{
     ClientId, Context, CoreMachine as _, OpNumber, Pieces as _, StateMachine as _, UnixTime,
@@ -260,12 +260,6 @@ fn pending_entries_count_for_the_limit_and_a_new_worker_can_take_them_over() {
     ));
 }
 
-fn allocated(kv: &mut Kv) -> u64 {
-    let mut pass = Defragmentation::default();
-    while !kv.defragment(&mut pass, 1 << 20) {}
-    pass.allocated_bytes().unwrap()
-}
-
 /// `#` is a number of 7 digits, `%` is that of its hundred, and `?` is 16 random digits.
 #[test]
 fn data_takes_little_memory_and_no_more_than_its_footprint() {
@@ -306,7 +300,7 @@ fn data_takes_little_memory_and_no_more_than_its_footprint() {
             line.replace('?', &format!("{random:016x}"))
         });
         (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
-        let (bytes, footprint) = (allocated(&mut store.kv), store.kv.footprint());
+        let (bytes, footprint) = (store.kv.allocated_bytes(), store.kv.footprint());
         let each = [bytes, footprint].map(|all| all.div_ceil(COUNT));
         println!("{line}: bytes and footprint {each:?}");
         assert!(bytes <= footprint.min(most * COUNT), "{line}");
@@ -324,9 +318,10 @@ fn keys_of_any_size_fit_their_footprint_and_fill_their_leaves_after_a_restart() 
                 format!("set {random:x<key$x} {:0value$}", 0)
             });
             (0..COUNT / 100).for_each(|_| assert!(batch(&mut store, lines.by_ref().take(100))));
-            let mut restored = Kv::default();
-            restored.add(&store.kv.piece(0, usize::MAX)).unwrap();
-            let [before, after] = [&mut store.kv, &mut restored].map(allocated);
+            let (mut snapshot, mut restored) = (Kv::default(), Kv::default());
+            snapshot.add(&store.kv.piece(0, usize::MAX)).unwrap();
+            restored.restore(snapshot).unwrap();
+            let [before, after] = [&store.kv, &restored].map(Kv::allocated_bytes);
             let footprint = store.kv.footprint();
             assert!(
                 before <= footprint && after <= before + before / 50,
@@ -352,4 +347,29 @@ fn level_5_lowers_the_footprint_and_a_snapshot_keeps_that() {
     let mut restored = Kv::default();
     restored.add(&kv.piece(0, usize::MAX)).unwrap();
     assert_eq!([kv.footprint(), restored.footprint()], [93; 2]);
+}
+
+#[test]
+fn a_measurement_counts_from_level_6_and_data_beyond_the_limit_can_be_deleted() {
+    let mut store = store_with(&[]);
+    // The estimate is too low for hashes with a field that is too long for a page.
+    let field = "f".repeat(260);
+    for round in 0..80 {
+        let lines = (0..100).map(|key| format!("hset {round}:{key} {field} v"));
+        assert!(batch(&mut store, lines));
+    }
+    let estimate = store.kv.footprint();
+    let limit = (estimate + (16 << 20) + 1000) / 4 * 5;
+    configure(&mut store, &[(settings::MEMORY_LIMIT, &limit.to_string())]);
+    let measurement = store.kv.measurement(Voter::Primary { backups: 0 });
+    let op = measurement.unwrap().op(0);
+
+    let context = Context::new(OpNumber(store.op), ClientId(1), UnixTime(store.time));
+    let result = store.kv.apply(&context.at_level(level::FINGERPRINTS), &op);
+    assert_eq!(result, KvResult::BadOperation.encode());
+    assert!(store.kv.footprint() == estimate && !store.kv.is_full());
+
+    store.apply(&op);
+    assert!(store.kv.footprint() == store.kv.allocated_bytes() && store.kv.is_full());
+    assert_eq!(store.reply(&["del", "0:0"]), Reply::Integer(1));
 }

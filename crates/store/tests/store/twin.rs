@@ -16,7 +16,7 @@ use electrode_store::command::Flags;
 use electrode_store::commands::find;
 use electrode_store::pipeline::{Asker, Pipeline};
 use electrode_store::watch::{Event, Wanted};
-use electrode_store::{Kv, Stage, level, settings};
+use electrode_store::{Kv, Stage, Voter, level, settings};
 use electrode_test_commands::{PAYLOAD_OF, Random, SHAPES, VALKEY_9_SHAPES, Workload};
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
@@ -31,6 +31,8 @@ struct Twins {
     live: Kv,
     restored: Kv,
     staged: Kv,
+    /// Whether the state has a measurement of memory, so the data get more of the limit.
+    is_measured: bool,
 }
 
 fn list(calls: &[Call]) -> Commands {
@@ -143,6 +145,7 @@ impl Twins {
             live: Kv::default(),
             restored: Kv::default(),
             staged: Kv::default(),
+            is_measured: false,
         }
     }
 
@@ -176,7 +179,8 @@ impl Twins {
         let quota = [0, 0, used / 2, used, used + 100, 2 * used][self.random.below(6)].to_string();
         let policy = ["noeviction", "allkeys-lru", "volatile-ttl"][self.random.below(3)];
         // The limit at which the present footprint is reached.
-        let reached = (self.live.footprint() + (16 << 20)) / 4 * 5;
+        let part = if self.is_measured { 6 } else { 5 };
+        let reached = (self.live.footprint() + (16 << 20)) / (part - 1) * part;
         let memory = [0, 0, 0, reached - 300, reached + 300][self.random.below(5)].to_string();
         let mut stage = self.live.stage(&self.context, 0, false);
         for (name, value) in [
@@ -197,6 +201,19 @@ impl Twins {
         }
         let ops = stage.into_ops(self.header(Marks::empty()), b"");
         self.apply_to_all(&ops).map(drop)
+    }
+
+    /// One of the three reports its memory, in either role.
+    fn measure(&mut self) -> Verdict {
+        let index = self.random.below(3);
+        let backups = self.random.below(8) as u16;
+        let voter = [Voter::Primary { backups }, Voter::Backup(index as u8)][self.random.below(2)];
+        let store = [&self.live, &self.restored, &self.staged][index];
+        if let Some(measurement) = store.measurement(voter) {
+            self.apply_to_all(&[measurement.op(0)])?;
+            self.is_measured = true;
+        }
+        Ok(())
     }
 
     fn header(&mut self, marks: Marks) -> Header {
@@ -322,7 +339,8 @@ impl Twins {
             require(kv.digest() == self.live.digest(), || {
                 format!("the digest of the {name} store differs")
             })?;
-            require(kv.footprint() == self.live.footprint(), || {
+            let counts = |kv: &Kv| (kv.footprint(), kv.most_footprint());
+            require(counts(kv) == counts(&self.live), || {
                 format!("the footprint of the {name} store differs")
             })?;
             require(!whole || bytes(kv) == bytes(&self.live), || {
@@ -343,6 +361,9 @@ impl Twins {
         }
         if self.context.level >= level::SETTINGS && self.random.below(40) == 0 {
             self.configure()?;
+        }
+        if self.context.level >= level::MEASURED && self.random.below(4) == 0 {
+            self.measure()?;
         }
         if let Some(op) = self.live.eviction_op(self.random.0.next()) {
             self.apply_to_all(&[op])?;

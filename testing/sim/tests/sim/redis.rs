@@ -8,6 +8,8 @@ mod clients;
 pub(crate) mod cluster;
 pub(crate) mod disks;
 mod history;
+#[cfg(not(electrode_mutations))]
+mod memory;
 mod model;
 mod observed;
 pub(crate) mod operated;
@@ -24,6 +26,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use electrode_driver::{Interest, Local};
+use electrode_redis_machine::settings::OtherFlags;
 use electrode_redis_server::net::memory::Sockets;
 use electrode_redis_server::{Machine, RedisServer, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
@@ -64,8 +67,11 @@ struct Shared {
     disturbed: Cell<u64>,
     /// When a replica's clock last jumped ahead. For that replica more time has passed.
     jumped: Cell<u64>,
-    /// The digest of each op's result, and the quota after it.
+    /// The digest of each op's result and of the footprint, and the quota after it.
     results: RefCell<BTreeMap<u64, (u64, Option<u64>)>>,
+    /// The flag for the memory limit, and the store of each replica's last process.
+    memory_limit: u64,
+    machines: RefCell<BTreeMap<usize, Machine>>,
     /// Whether the state has settings. Until then each replica has its own keyspace events.
     has_settings: Cell<bool>,
 }
@@ -122,7 +128,11 @@ impl Shared {
         settings: Settings,
     ) -> (Store, Box<dyn Port>) {
         let machine = Machine::new(Kv::with_quota(quota), Workers::Simulated(3));
-        let machine = machine.with_flags(flags_of(started));
+        let machine = machine.with_flags(OtherFlags {
+            memory_limit: self.memory_limit,
+            ..flags_of(started)
+        });
+        (self.machines.borrow_mut()).insert(started.replica, machine.clone());
         if started.entropy.is_multiple_of(2) {
             machine.time_slice().set_clock(slow_ops);
         }
@@ -287,8 +297,9 @@ impl Observer for Watched {
         if machine.stored_settings().is_some() {
             self.shared.has_settings.set(true);
         }
+        let footprint = machine.store().footprint();
         let own = (
-            BuildHasherDefault::<DefaultHasher>::default().hash_one(&result),
+            BuildHasherDefault::<DefaultHasher>::default().hash_one((&result, footprint)),
             machine.store().quota(),
         );
         let known = *self
@@ -299,7 +310,7 @@ impl Observer for Watched {
             .or_insert(own);
         assert_eq!(
             known, own,
-            "op {} has another result or quota here",
+            "op {} has another result, footprint or quota here",
             context.log_op
         );
         result
@@ -341,6 +352,12 @@ fn pipelined_requests_keep_their_order_through_faults_and_limits() {
 #[test]
 fn full_disks_lose_nothing_and_always_leave_a_way_back() {
     run_seeds(30, disks::run, &disks::KINDS);
+}
+
+#[cfg(not(electrode_mutations))]
+#[test]
+fn all_replicas_refuse_the_same_writes_at_the_memory_of_the_largest() {
+    run_seeds(20, memory::run, &memory::KINDS);
 }
 
 /// How many commands of each kind were answered.
@@ -390,8 +407,8 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
     assert!(seeds < 10 || kinds.iter().all(|kind| counts.contains_key(kind)));
 }
 
-fn flags_of(started: Started) -> electrode_redis_machine::settings::OtherFlags {
-    electrode_redis_machine::settings::OtherFlags {
+fn flags_of(started: Started) -> OtherFlags {
+    OtherFlags {
         read_leases: started.read_leases,
         backup_leases: started.backup_leases,
         ..Default::default()

@@ -31,7 +31,7 @@ const QUIET_CHECKS: u32 = 3;
 /// So many passes then need no rest, if there was a change for every so many bytes of the footprint since the last such passes.
 const EAGER: (u32, u64) = (3, 4096);
 
-/// The process's resident memory and the store's footprint.
+/// The process's resident memory and the store's allocated bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
     resident: u64,
@@ -119,16 +119,16 @@ impl Defragmenter {
         let store = machine.store();
         let sizes = Sizes {
             resident: resident_bytes().unwrap_or(0),
-            footprint: store.footprint(),
+            footprint: store.allocated_bytes(),
         };
         self.next_check = now.plus(PERIOD);
         if self.policy.replace(store.policy()) != Some(store.policy()) {
             self.known = Sizes::default();
         }
-        // The footprint may reach four fifths of the limit.
+        // The footprint may reach five sixths of the limit.
         self.is_urgent = store
             .most_footprint()
-            .is_some_and(|most| sizes.resident > most + most / 4);
+            .is_some_and(|most| sizes.resident > most + most / 5);
         let is_eager = self.lull.allows_pass(store.changes(), sizes.footprint) || self.is_urgent;
         let has_shrunk = sizes.footprint + self.known.footprint / SLIGHT < self.known.footprint;
         let rests = now < self.rests_until && !is_eager && !has_shrunk;

@@ -4,6 +4,7 @@ use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
 use super::key::Key;
 use super::markers::Markers;
 use super::names::{Index, Names};
+use crate::data::allocated::Allocated;
 use crate::data::clocks::Clocks;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, Spills};
@@ -80,6 +81,13 @@ impl Summary {
 impl PartialEq for Database {
     fn eq(&self, other: &Database) -> bool {
         (&self.summary, &self.entries) == (&other.summary, &other.entries)
+    }
+}
+
+impl Allocated for Database {
+    fn allocated(&self) -> usize {
+        let schedules = self.due().allocated() + self.hashes_due().allocated();
+        self.entries.allocated() + self.names.allocated() + schedules
     }
 }
 

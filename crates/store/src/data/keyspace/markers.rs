@@ -7,6 +7,7 @@ use std::thread;
 
 use smallvec::SmallVec;
 
+use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{IN_LEAF, Writer, little_endian};
 use crate::data::tree::{Raw, Row, SortKey, Together, Tree};
@@ -116,6 +117,13 @@ pub(super) struct Markers {
     /// It is empty while they are unsorted.
     tree: Tree<MarkerRow>,
     unsorted: Option<Arc<Unsorted>>,
+}
+
+/// Markers that are still being loaded don't count, since sorting them takes long.
+impl Allocated for Markers {
+    fn allocated(&self) -> usize {
+        self.tree.allocated()
+    }
 }
 
 impl Relocate for Markers {

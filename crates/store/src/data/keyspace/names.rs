@@ -9,6 +9,7 @@
 use super::entry::{Entry, EntryRow};
 use super::key::{Key, WholeKey};
 use super::markers::{ID, Id, Markers};
+use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, Writer, little_endian};
 use crate::data::numbered::ByName;
@@ -111,6 +112,12 @@ pub(super) struct Index {
     /// Those starts by ID.
     starts: Tree<Start>,
     by_slots: bool,
+}
+
+impl Allocated for Index {
+    fn allocated(&self) -> usize {
+        self.markers.allocated() + self.sections.allocated() + self.starts.allocated()
+    }
 }
 
 impl Relocate for Index {

@@ -26,6 +26,7 @@ impl Keyspace {
             bulk: _,
             counts_groups: _,
             counts_packed: _,
+            measured: _,
             added,
             is_following,
             slots,

@@ -6,6 +6,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 
 use super::{MOST, Row, Tags, prefetch, prefetch_bytes};
+use crate::data::allocated::{Allocated, rounded};
 
 /// The place of a key in a sorted tree: by its number, and then by its bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +79,12 @@ pub(super) struct Heads {
     /// By the child's position; the highest number behind the last child, and for the first one.
     upper: [i32; MOST],
     lower: [u32; MOST],
+}
+
+impl Allocated for Heads {
+    fn allocated(&self) -> usize {
+        rounded(self.long.len())
+    }
 }
 
 /// Eight bytes from an offset, padded with zeros, as a number that has their order.

@@ -8,6 +8,7 @@ use super::index::{SortKey, tag_of};
 use super::page::{Block, Front, Page, size_class};
 use super::prefix::{behind, cut, has_name, put_whole, shared_length};
 use super::{Raw, Row, Tags, prefetch, prefetch_all};
+use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Writer;
 
@@ -91,11 +92,7 @@ impl<S> Head<S> {
         let later = (self.bits() & !below(rows.end)).unbounded_shr(rows.len() as u32);
         self.spilled = (self.bits() & below(rows.start) | later).to_le_bytes();
         self.spills.drain(spills).for_each(take);
-        if self.spills.is_empty()
-            || self.spills.capacity() > capacity_for::<S>(self.spills.len() + 2)
-        {
-            fit(&mut self.spills);
-        }
+        trim(&mut self.spills);
     }
 }
 
@@ -116,6 +113,22 @@ pub(super) fn fit<I>(items: &mut Vec<I>) {
     let mut smaller = Vec::with_capacity(capacity_for::<I>(items.len()));
     smaller.append(items);
     *items = smaller;
+}
+
+/// The same after a removal, unless one of the next insertions would undo it.
+pub(super) fn trim<I>(items: &mut Vec<I>) {
+    if items.is_empty() || items.capacity() > capacity_for::<I>(items.len() + 2) {
+        fit(items);
+    }
+}
+
+/// The allocations of a row's spill, as its tree counts them.
+#[inline(always)]
+fn spilled<T: Row>(spill: Option<&T::Spill>) -> isize {
+    match spill {
+        Some(spill) if T::OWNS_SPILLS => spill.allocated().cast_signed(),
+        _ => 0,
+    }
 }
 
 /// The end of the positions, from the first on, for which something holds.
@@ -281,11 +294,13 @@ impl<'a, T: Row> Run<'a, T> {
     }
 }
 
-/// By how much a change has raised the number of rows and their bytes in a snapshot.
-#[derive(Clone, Copy, Debug)]
+/// By how much a change has raised the number of rows, their bytes in a snapshot, and the allocations. A leaf reports
+/// those of its spills, and the nodes add their own.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Growth {
     pub(super) rows: isize,
     pub(super) bytes: i64,
+    pub(super) allocated: isize,
 }
 
 #[derive(Clone, Debug)]
@@ -329,6 +344,15 @@ impl<T: Row> Leaf<T> {
 
     pub(super) fn is_unique(&self) -> bool {
         self.0.is_unique()
+    }
+
+    /// Its allocations, without those of its spills.
+    #[inline(always)]
+    pub(super) fn own_bytes(&self) -> usize {
+        match self.0.head().spills.capacity() {
+            0 => self.0.allocated(),
+            spills => self.0.allocated() + size_class(spills * size_of::<T::Spill>()),
+        }
     }
 
     /// Starts to load all but its rows into the processor's cache.
@@ -383,7 +407,7 @@ impl<T: Row> Leaf<T> {
         /// A row's tag and its end, and the most spare room for those.
         const BESIDES: (usize, usize) = (3, 24);
         assert!(self.prefix().is_empty(), "it writes whole rows");
-        let (mut out, mut growth) = (Writer::new(T::LONGEST), Growth { rows: 0, bytes: 0 });
+        let (mut out, mut growth) = (Writer::new(T::LONGEST), Growth::default());
         let (mut bytes, mut added) = (Vec::with_capacity(T::MOST_BYTES), Vec::new());
         let mut size = self.size() + BESIDES.0 * self.len() + BESIDES.1;
         for row in rows {
@@ -393,6 +417,7 @@ impl<T: Row> Leaf<T> {
             size += out.len() + BESIDES.0 + SPILL_BYTES * usize::from(spill.is_some());
             growth.rows += 1;
             growth.bytes += T::bytes(raw).cast_signed();
+            growth.allocated += spilled::<T>(raw.spill);
             if at < T::MOST_ROWS && size <= T::MOST_BYTES {
                 added.push((self.tag_for(raw), bytes.len()..bytes.len() + out.len()));
                 bytes.extend_from_slice(&out);
@@ -431,6 +456,7 @@ impl<T: Row> Leaf<T> {
         let growth = Growth {
             rows: 1,
             bytes: T::bytes(raw).cast_signed(),
+            allocated: spilled::<T>(raw.spill),
         };
         if T::HAS_PREFIX && behind(self.prefix(), &T::name(raw)).is_none() {
             self.set_prefix(&T::name(raw)[..shared_length(self.prefix(), &T::name(raw))]);
@@ -456,7 +482,9 @@ impl<T: Row> Leaf<T> {
         };
         let (known, mut out) = (head.spill_of(at), Writer::new(T::LONGEST));
         let mut spill = known.map(|known| std::mem::take(&mut head.spills[known]));
+        let old = spilled::<T>(spill.as_ref());
         let [before, after] = change(raw, &mut spill, &mut out);
+        let allocated = spilled::<T>(spill.as_ref()) - old;
         match (known, spill) {
             (None, None) => {}
             (Some(known), Some(spill)) => head.spills[known] = spill,
@@ -469,16 +497,22 @@ impl<T: Row> Leaf<T> {
         Growth {
             rows: 0,
             bytes: after.wrapping_sub(before).cast_signed(),
+            allocated,
         }
     }
 
-    pub(super) fn remove(&mut self, rows: Range<usize>, take: impl FnMut(T::Spill)) -> Growth {
+    pub(super) fn remove(&mut self, rows: Range<usize>, mut take: impl FnMut(T::Spill)) -> Growth {
         let bytes = -self.run().bytes(rows.clone()).cast_signed();
         self.0.remove(rows.clone());
-        self.0.parts_mut().0.remove(rows.clone(), take);
+        let mut allocated = 0;
+        self.0.parts_mut().0.remove(rows.clone(), |spill| {
+            allocated -= spilled::<T>(Some(&spill));
+            take(spill);
+        });
         Growth {
             rows: -rows.len().cast_signed(),
             bytes,
+            allocated,
         }
     }
 
@@ -492,10 +526,11 @@ impl<T: Row> Leaf<T> {
         let (kept, removed): (Vec<_>, Vec<_>) =
             (0..run.len()).partition(|at| *at < from || keeps(run.raw(*at)));
         let bytes: u64 = removed.iter().map(|at| T::bytes(run.raw(*at))).sum();
+        let mut allocated = 0;
         if !removed.is_empty() {
             let (mut head, page) = (self.0.take_head(), self.0.page());
             for at in removed.iter().rev() {
-                head.remove(*at..at + 1, drop);
+                head.remove(*at..at + 1, |spill| allocated -= spilled::<T>(Some(&spill)));
             }
             let rows: Vec<_> = kept.iter().map(|at| page.tagged_row(*at)).collect();
             self.0 = Block::new(head, self.0.front(), T::TAGS != Tags::None, &rows);
@@ -503,6 +538,7 @@ impl<T: Row> Leaf<T> {
         Growth {
             rows: -removed.len().cast_signed(),
             bytes: -bytes.cast_signed(),
+            allocated,
         }
     }
 

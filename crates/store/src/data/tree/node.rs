@@ -3,10 +3,11 @@
 use triomphe::Arc;
 
 use super::index::{Heads, SortKey};
-use super::leaf::{Growth, Leaf, fit, insert_at};
+use super::leaf::{Growth, Leaf, fit, insert_at, trim};
 use super::prefix::shared_length;
 use super::route::Route;
 use super::{MOST, Raw, Row};
+use crate::data::allocated::{Allocated, of_shared, rounded};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::value::Bytes;
 
@@ -83,7 +84,18 @@ impl<T: Row> Inner<T> {
         Inner { children, heads }
     }
 
+    /// Its allocations, without those of its children. Spare room for children is left out, since a copy has none.
+    fn own_bytes(&self) -> usize {
+        let children = self.children.iter();
+        let separators = children.map(|child| child.separator.bytes.allocated());
+        of_shared::<Inner<T>>()
+            + rounded(size_of_val(&self.children[..]))
+            + self.heads.allocated()
+            + separators.sum::<usize>()
+    }
+
     fn renew_heads(&mut self) {
+        trim(&mut self.children);
         *self = Inner::of(std::mem::take(&mut self.children));
     }
 
@@ -112,14 +124,26 @@ impl<T: Row> Inner<T> {
         upper
     }
 
-    /// Joins a sparse child with a neighbour that has room for it.
+    /// Removes an empty child. Returns the growth of the allocations.
     #[inline(never)]
-    fn join(&mut self, at: usize) {
-        let children = &mut self.children;
+    fn remove(&mut self, at: usize) -> isize {
+        let before = self.own_bytes() + self.children[at].node.own_bytes();
+        self.children.remove(at);
+        self.renew_heads();
+        growth_of(before, self.own_bytes())
+    }
+
+    /// Joins a sparse child with a neighbour that has room for it. Returns the growth of the allocations.
+    #[inline(never)]
+    fn join(&mut self, at: usize) -> isize {
+        let children = &self.children;
         let mut pairs = at.saturating_sub(1)..(at + 1).min(children.len() - 1);
         let Some(at) = pairs.find(|at| children[*at].node.can_join(&children[at + 1].node)) else {
-            return;
+            return 0;
         };
+        let before =
+            self.own_bytes() + children[at].node.own_bytes() + children[at + 1].node.own_bytes();
+        let children = &mut self.children;
         let right = children.remove(at + 1);
         let left = &mut children[at];
         left.count += right.count;
@@ -136,7 +160,16 @@ impl<T: Row> Inner<T> {
             _ => unreachable!("neighbours are equally deep"),
         }
         self.renew_heads();
+        growth_of(
+            before,
+            self.own_bytes() + self.children[at].node.own_bytes(),
+        )
     }
+}
+
+#[inline(always)]
+fn growth_of(before: usize, after: usize) -> isize {
+    after.wrapping_sub(before).cast_signed()
 }
 
 #[inline(never)]
@@ -166,6 +199,14 @@ impl<T: Row> Node<T> {
                 Node::Leaf(leaf) => return leaf.run().raw(0),
                 Node::Inner(inner) => node = &inner.children[0].node,
             }
+        }
+    }
+
+    /// Its allocations, without those of its children and its spills.
+    pub(super) fn own_bytes(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.own_bytes(),
+            Node::Inner(inner) => inner.own_bytes(),
         }
     }
 
@@ -203,7 +244,7 @@ impl<T: Row> Node<T> {
         }
     }
 
-    /// Changes a row of the subtree. `right` gets the node that is split off this one, if any.
+    /// Changes a row of the subtree. `right` gets the node that is split off this one, if any. The caller counts its own bytes.
     pub(super) fn change(
         &mut self,
         (mut path, row): (Route, usize),
@@ -214,11 +255,13 @@ impl<T: Row> Node<T> {
         let inner = match self {
             Node::Inner(inner) => Arc::make_mut(inner),
             Node::Leaf(leaf) => {
-                let growth = change(leaf, row);
+                let before = leaf.own_bytes();
+                let mut growth = change(leaf, row);
                 if leaf.is_overfull() {
                     let last = row + (growth.rows - 1).max(0).cast_unsigned();
                     *right = Some(split(leaf, last, edges));
                 }
+                growth.allocated += growth_of(before, leaf.own_bytes());
                 return growth;
             }
         };
@@ -228,18 +271,20 @@ impl<T: Row> Node<T> {
             is_last: edges.is_last && at + 1 == inner.children.len(),
         };
         let child = &mut inner.children[at];
-        let growth = child.node.change((path, row), edges, change, right);
+        let mut growth = child.node.change((path, row), edges, change, right);
         if growth.rows != 0 || growth.bytes != 0 {
             child.count = child.count.wrapping_add_signed(growth.rows);
             child.bytes = child.bytes.wrapping_add_signed(growth.bytes);
         }
         if right.is_some() {
-            *right = right.take().and_then(|new| inner.add_after(at, new, edges));
+            let new = right.take().expect("it was checked");
+            let (before, of_new) = (inner.own_bytes(), new.node.own_bytes());
+            *right = inner.add_after(at, new, edges);
+            growth.allocated += growth_of(before, inner.own_bytes() + of_new);
         } else if child.count == 0 {
-            inner.children.remove(at);
-            inner.renew_heads();
+            growth.allocated += inner.remove(at);
         } else if growth.rows < 0 && child.node.is_sparse() {
-            inner.join(at);
+            growth.allocated += inner.join(at);
         }
         growth
     }

@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use triomphe::{Arc, HeaderSlice};
 
+use crate::data::allocated::Allocated;
 use crate::data::defrag::Pass;
 
 const HEADER: usize = 4;
@@ -262,6 +263,14 @@ pub(crate) trait Front {
 #[derive(Clone, Debug)]
 pub(crate) struct Block<H, F>(Arc<HeaderSlice<H, [u8]>>, PhantomData<F>);
 
+/// What the head points to is left out.
+impl<H: Clone + Default, F: Front> Allocated for Block<H, F> {
+    #[inline(always)]
+    fn allocated(&self) -> usize {
+        Self::OVERHEAD + self.bytes().len()
+    }
+}
+
 impl<H: Clone + Default, F: Front> Block<H, F> {
     /// The bytes of the reference count and of the head.
     pub(super) const OVERHEAD: usize = size_of::<usize>() + size_of::<H>();
@@ -417,9 +426,10 @@ impl<H: Clone + Default, F: Front> Block<H, F> {
     }
 
     pub(crate) fn relocate(&mut self, pass: &mut Pass) {
-        let size = (Self::OVERHEAD + self.bytes().len(), Arc::count(&self.0));
+        let size = (self.allocated(), Arc::count(&self.0));
         pass.offer(self.bytes().as_ptr(), size, || {
-            self.reallocate(0);
+            // The block keeps its size, which the trees above it have counted.
+            self.reallocate(self.bytes().len() - self.front().len());
             self.bytes().as_ptr()
         });
     }

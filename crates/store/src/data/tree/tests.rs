@@ -76,7 +76,20 @@ fn check_node(node: &Node<Pair>, count: usize, bytes: u64) -> (usize, usize) {
     (below[0].0 + 1, below.iter().map(|(_, leaves)| leaves).sum())
 }
 
+/// Adds up the allocations of a subtree.
+fn allocated(node: &Node<Pair>) -> usize {
+    let below: usize = match node {
+        Node::Inner(inner) => (inner.children.iter().map(|child| allocated(&child.node))).sum(),
+        Node::Leaf(leaf) => {
+            let spills = (0..leaf.len()).filter_map(|at| leaf.run().raw(at).spill);
+            spills.map(Allocated::allocated).sum()
+        }
+    };
+    node.own_bytes() + below
+}
+
 fn check(tree: &Tree<Pair>) -> (usize, usize) {
+    assert_eq!(tree.allocated(), allocated(&tree.root));
     check_node(&tree.root, tree.count, tree.bytes)
 }
 

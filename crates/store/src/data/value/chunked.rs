@@ -13,6 +13,7 @@ use twox_hash::XxHash3_64;
 
 use super::Bytes;
 use super::short::CHUNK_OVERHEAD;
+use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Writer;
 use crate::data::tree::{Raw, Row, Tree, size_class};
@@ -57,6 +58,12 @@ impl Row for Chunk {
 
     fn bytes(raw: Raw<'_, Bytes>) -> u64 {
         Chunk::read(raw).len() as u64
+    }
+}
+
+impl Allocated for Chunked {
+    fn allocated(&self) -> usize {
+        of_shared::<Content>() + self.0.chunks.allocated()
     }
 }
 

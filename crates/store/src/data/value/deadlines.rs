@@ -1,5 +1,6 @@
 //! The deadlines of a hash's fields.
 
+use crate::data::allocated::{Allocated, rounded};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, IN_LEAF};
 use crate::data::numbered::ByName;
@@ -64,6 +65,16 @@ impl Deadlines {
         if is_outdated {
             self.schedule = Schedule::of(tree.iter());
         }
+    }
+}
+
+impl Allocated for Option<Box<Deadlines>> {
+    #[inline]
+    fn allocated(&self) -> usize {
+        self.as_deref()
+            .map_or(0, |Deadlines { by_field, schedule }| {
+                rounded(size_of::<Deadlines>()) + by_field.allocated() + schedule.allocated()
+            })
     }
 }
 

@@ -7,6 +7,7 @@ use bitflags::bitflags;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
+use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{IN_ROW, Writer};
 use crate::data::tree::{
@@ -380,6 +381,18 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
         let old = run_of::<T>(block.bytes()).bytes(positions.clone());
         block.remove(positions);
         recount(block, old, 0);
+    }
+}
+
+impl<T: Row, X: Allocated> Allocated for Form<T, X> {
+    #[inline]
+    fn allocated(&self) -> usize {
+        match self {
+            Form::Small(block) => block.allocated(),
+            Form::Large(large) => {
+                of_shared::<Large<T, X>>() + large.rows.allocated() + large.extra.allocated()
+            }
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use triomphe::{Arc, HeaderSlice};
 use twox_hash::XxHash3_64;
 
 use super::hash_of;
+use crate::data::allocated::{Allocated, rounded};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::footprint::allocation;
 
@@ -159,6 +160,20 @@ impl ShortBytes {
             Form::InOp(long) => long.checksum,
             _ => XxHash3_64::oneshot(self),
         }
+    }
+}
+
+impl Allocated for ShortBytes {
+    #[inline]
+    fn allocated(&self) -> usize {
+        rounded(match &self.0 {
+            Form::Here { .. } => return 0,
+            Form::Elsewhere(bytes) => size_of::<usize>() + bytes.len(),
+            Form::Long(long) => LONG_OVERHEAD + long.slice.len(),
+            Form::Chunk(chunk) => CHUNK_OVERHEAD + chunk.slice.len(),
+            // The op has the size class of a copy, and defragmentation may replace it by one.
+            Form::InOp(long) => LONG_OVERHEAD + long.place.len(),
+        })
     }
 }
 

@@ -149,6 +149,7 @@ impl Row for Ranked {
     type View<'a> = Rank<'a>;
     type Spill = Bytes;
     const LONGEST: usize = Member::LONGEST;
+    const OWNS_SPILLS: bool = false;
 
     #[inline]
     fn read(raw: Raw<'_, Bytes>) -> Rank<'_> {

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use triomphe::Arc;
 
+use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Element;
 use crate::data::tree::{SortKey, Tree, TreePath};
@@ -113,6 +114,12 @@ impl Summary {
 impl PartialEq for Stream {
     fn eq(&self, other: &Stream) -> bool {
         self.digest() == other.digest() && self.parts_from(0).eq(other.parts_from(0))
+    }
+}
+
+impl Allocated for Stream {
+    fn allocated(&self) -> usize {
+        of_shared::<Content>() + self.0.parts.allocated() + self.0.summary.templates.allocated()
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) fn take(
     }
     op.extend_from_slice(bytes);
     let is_whole = Header::read(&op).is_some_and(|(header, _)| {
-        !matches!(header.kind, Kind::Part | Kind::Cluster)
+        !matches!(header.kind, Kind::Part | Kind::Cluster | Kind::Memory)
             && (is_admin || !header.marks.contains(Marks::ADMIN))
     });
     is_whole.then_some(op).ok_or_else(incomplete)

@@ -1,9 +1,10 @@
 //! A number for each key that was used, by the key's hash: the time of its last read, or its LFU counter.
 //!
-//! The memory limit doesn't count these, so they are packed, and their number follows that of the keys.
+//! They take room from the data, so they are packed, and their number follows that of the keys.
 
 use electrode_vr::SplitMix64;
 
+use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Writer, little_endian, width_of};
 use crate::data::tree::{Raw, Row, SortKey, Tree};
@@ -72,6 +73,12 @@ fn order_of((hash, rank): (u64, u64)) -> (u64, u64) {
 
 fn key_of(hash: u64) -> SortKey<'static> {
     SortKey::new(hash >> (u64::BITS as usize - 8 * HASH_BYTES), &[])
+}
+
+impl Allocated for Ranks {
+    fn allocated(&self) -> usize {
+        self.rows.allocated()
+    }
 }
 
 impl Ranks {

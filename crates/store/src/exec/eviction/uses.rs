@@ -6,6 +6,7 @@ use super::Frequencies;
 use super::ranks::Ranks;
 use crate::Kv;
 use crate::batch::{Header, Kind, Marks};
+use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::keyspace::Entry;
 use crate::data::value::hash_pair;
@@ -44,6 +45,12 @@ impl Uses {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.reads.len() + self.frequencies.ends.len()
+    }
+}
+
+impl Allocated for Uses {
+    fn allocated(&self) -> usize {
+        self.reads.allocated() + self.frequencies.ends.allocated()
     }
 }
 

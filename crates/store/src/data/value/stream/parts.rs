@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::{Id, keys};
 use crate::answer::Answer;
+use crate::data::allocated::{Allocated, rounded};
 use crate::data::element::{Element, IN_ROW, Spills, Writer, little_endian, width_of};
 use crate::data::tree::{Raw, Row, Tags};
 use crate::data::value::{Bytes, LENGTH, hash_of, hash_pair};
@@ -138,6 +139,13 @@ fn take_bulk<'a>(items: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
 /// Entries without their values, each with the number of entries that use it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Templates(Vec<(Box<[u8]>, usize)>);
+
+impl Allocated for Templates {
+    fn allocated(&self) -> usize {
+        let names = self.0.iter().map(|(names, _)| rounded(names.len()));
+        rounded(size_of_val(&self.0[..])) + names.sum::<usize>()
+    }
+}
 
 impl Templates {
     /// Takes an entry apart. Returns its template and its length, and its values. `None`: it is stored whole.

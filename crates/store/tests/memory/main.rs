@@ -1,6 +1,8 @@
 //! Memory is bounded before it is allocated: whatever its counts, offsets and ranges, a command takes
 //! little more than what it returns and stores. This is a binary of its own, for its allocator.
 
+mod limit;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -44,6 +46,11 @@ static ROUNDING: AtomicUsize = AtomicUsize::new(0);
 
 fn rounding(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16)) - bytes
+}
+
+/// The bytes that are in use, with their size classes.
+fn taken() -> usize {
+    USED.load(Relaxed) + ROUNDING.load(Relaxed)
 }
 
 /// The tests share those counters.
@@ -257,7 +264,6 @@ fn no_read_leaves_a_copy_of_a_string_in_chunks() {
 fn a_string_in_chunks_takes_little_more_than_its_bytes_with_their_size_classes() {
     const BYTES: usize = 4 << 20;
     let _alone = ALONE.lock();
-    let taken = || USED.load(Relaxed) + ROUNDING.load(Relaxed);
     let mut kv = Kv::default();
     let before = taken();
     // One string is split into chunks, and the other grows by them.

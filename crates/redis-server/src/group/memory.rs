@@ -1,0 +1,58 @@
+//! Reports this replica's memory to the group, when the state's count of it is off.
+
+use electrode_driver::Local;
+use electrode_store::{Measurement, Voter, level};
+use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time};
+
+use super::MS;
+use super::ops::Context;
+use crate::service::Service;
+
+/// The pause after a report, in nanoseconds: at the primary, and at a backup. A backup gets the reply before it has
+/// executed its report.
+const PAUSE: (u64, u64) = (MS, 50 * MS);
+
+#[derive(Debug, Default)]
+pub(super) struct MemoryReports {
+    /// The seed of the last report. One is under way at a time.
+    sent: u64,
+    pauses_until: Option<Time>,
+}
+
+impl MemoryReports {
+    /// The report that this replica owes. One that is far behind would report data that may be gone.
+    pub(super) fn due(service: &Service, replica: &Local<'_>) -> Option<Measurement> {
+        let index = replica.envelope.sender;
+        let voters = || Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8)).voting();
+        let store = service.machine.store();
+        let voter = if replica.leads {
+            Voter::Primary {
+                backups: !replica.unresponsive & !(1 << index) & voters(),
+            }
+        } else {
+            Voter::Backup(index)
+        };
+        store.measurement(voter).filter(|_| {
+            let is_current = replica.health.has_quorum() && !replica.health.lags();
+            let may_report = replica.view.is_some() && voters() >> index & 1 == 1;
+            replica.epoch.level() >= level::MEASURED && may_report && is_current
+        })
+    }
+
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, replica: &Local<'_>) {
+        let now = context.service.now;
+        self.pauses_until.take_if(|until| *until <= now);
+        if self.pauses_until.is_none()
+            && let Some(measurement) = MemoryReports::due(context.service, replica)
+            && !context.ops.is_under_way(self.sent)
+        {
+            self.sent = context.ops.seed();
+            context.send_own(self.sent, measurement.op(self.sent));
+            self.pauses_until = Some(now.plus(if replica.leads { PAUSE.0 } else { PAUSE.1 }));
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.pauses_until
+    }
+}
