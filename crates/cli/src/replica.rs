@@ -9,6 +9,7 @@ mod flags;
 pub(crate) mod key;
 mod log;
 mod reload;
+mod reserve;
 mod resources;
 mod resp;
 mod sentinel;

@@ -242,6 +242,10 @@ fn replica_cells(report: &StatusReport, behind: u64, page: &mut String) {
     // A Redis server has a session of its own, which would only confuse its users.
     let native = (usage.clients.is_none()).then(|| format!("{} sessions", report.sessions));
     let state = format!("state: {}", show(Unit::Bytes, Some(report.state_bytes)));
+    let state = match usage.available_bytes {
+        Some(bytes) => format!("of {}; {state}", show(Unit::Bytes, Some(bytes))),
+        None => state,
+    };
     let disk = match usage.disk_size_bytes {
         None if report.durability == "memory" => Some("memory mode".to_owned()),
         size => size.map(|_| format!("of {}", show(Unit::Bytes, size))),

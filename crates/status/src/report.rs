@@ -280,6 +280,8 @@ pub struct UsageReport {
     pub disks_full: bool,
     /// The resident memory of the process.
     pub resident_bytes: Option<u64>,
+    /// The memory of its machine, or the limit of its cgroup if that is less.
+    pub available_bytes: Option<u64>,
     /// The space that is available on the filesystem of the log; `None` in memory mode.
     pub disk_free_bytes: Option<u64>,
     /// The size of that filesystem.

@@ -3,7 +3,7 @@
 use electrode_vr::{OpNumber, Time};
 
 use crate::metrics::Metric;
-use crate::metrics::machine::resident_bytes;
+use crate::metrics::machine::{available_memory, resident_bytes};
 use crate::report::UsageReport;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -60,23 +60,14 @@ impl Meter {
         let requests = totals.requests.saturating_sub(before.requests);
         let request_us = totals.request_us.saturating_sub(before.request_us);
 
-        let footprint = get("store_footprint_bytes");
-        let limits = [
-            footprint.zip(get("store_footprint_limit_bytes")),
-            get("store_used_bytes").zip(get("store_quota_bytes")),
-        ];
-        let share = |(used, limit): &(u64, u64)| *used as f64 / *limit as f64;
-        let closest = (limits.into_iter().flatten())
-            .filter(|(_, limit)| *limit > 0)
-            .max_by(|one, other| share(one).total_cmp(&share(other)));
         self.latest = UsageReport {
             commands_per_second: rate(totals.commands.saturating_sub(before.commands)),
             requests_per_second: rate(requests),
             request_mean_us: request_us.checked_div(requests),
             clients,
             keys: get("store_keys"),
-            data_bytes: closest.map(|(used, _)| used).or(footprint),
-            data_limit_bytes: closest.map(|(_, limit)| limit),
+            data_bytes: get("store_data_bytes"),
+            data_limit_bytes: get("store_data_limit_bytes").filter(|limit| *limit > 0),
             store_full: get("store_full") == Some(1),
             disks_full: get("store_disk_full") == Some(1),
             ..UsageReport::default()
@@ -107,6 +98,7 @@ impl Meter {
         let complete_at = self.archive.and_then(|archive| archive.complete_at);
         UsageReport {
             resident_bytes: resident_bytes(),
+            available_bytes: available_memory(),
             disk_free_bytes: filesystem.map(|[available, _]| available),
             disk_size_bytes: filesystem.map(|[_, size]| size),
             archive_age_ms: complete_at.map(|then| now.0.saturating_sub(then.0) / 1_000_000),
@@ -149,23 +141,6 @@ mod tests {
         assert_eq!(rates(4, 0, 0, 0), (Some(0), None));
         let without_port = measured(&mut meter, 5, &[("store_keys", 3)]);
         assert_eq!(without_port.commands_per_second, None);
-    }
-
-    #[test]
-    fn the_limit_that_is_closer_is_reported() {
-        let data = |memory_limit, quota| {
-            let values = [
-                ("store_footprint_bytes", 300),
-                ("store_footprint_limit_bytes", memory_limit),
-                ("store_used_bytes", 100),
-                ("store_quota_bytes", quota),
-            ];
-            let usage = measured(&mut Meter::default(), 1, &values);
-            (usage.data_bytes, usage.data_limit_bytes)
-        };
-        assert_eq!(data(0, 0), (Some(300), None));
-        assert_eq!(data(1000, 500), (Some(300), Some(1000)));
-        assert_eq!(data(1000, 200), (Some(100), Some(200)));
     }
 
     #[test]

@@ -227,6 +227,28 @@ fn the_limit_follows_real_memory_through_a_failover_a_restart_and_a_recovery() {
     group.check_running().unwrap();
 }
 
+#[test]
+fn a_limit_that_a_cgroup_cannot_hold_is_reported_by_the_replica_and_by_doctor() {
+    const WARNING: &str = "no reserve";
+    if setup::skips(&[Part::SmallLimit, Part::Shards], "it sets its own limit")
+        || !root_or_skip("memory cgroups")
+    {
+        return;
+    }
+    let group = Group::start_with(&["--memory-limit-mib=256"]);
+    let _cgroup = MemoryLimit::new(group.pid(1).unwrap(), 2 * LIMIT).unwrap();
+    let (key, mut doctor) = (setup::key_file(&group), vec!["doctor"]);
+    doctor.extend((key.iter()).flat_map(|key| ["--group-key-file", key.to_str().unwrap()]));
+    let findings = || String::from_utf8(group.run(&doctor).stdout).unwrap();
+    assert!(!findings().contains(WARNING) && group.logged(1, WARNING) == 0);
+    let raised = group.run(&["config", "--timeout", "120", "set", "memory-limit", "1gb"]);
+    assert!(raised.status.success());
+    group.wait_logged(1, "no reserve: this machine or cgroup has 512 MiB");
+    group.poll("doctor's finding", || {
+        findings().contains("no reserve at replica 1").then_some(())
+    });
+}
+
 /// The peak of a process's resident memory.
 fn peak_bytes(pid: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();

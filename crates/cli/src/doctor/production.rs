@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use electrode::Config;
-use electrode_dataplane::interface_with;
 use electrode_replica::StatusReport;
 use electrode_replica::query::Answer;
 
@@ -36,7 +35,7 @@ pub(super) fn examine(
             true => Err(anyhow::anyhow!(
                 "give the group's key with --group-key-file"
             )),
-            false => store((group, config), local_memory(&reports), shards as u64),
+            false => store((group, config), least_memory(&reports), shards as u64),
         };
         findings.extend(of_store.unwrap_or_else(|error| {
             let unchecked = |subject| Finding::note(subject, format!("not checked: {error:#}"));
@@ -168,29 +167,19 @@ fn replicas(members: usize, reports: &[&StatusReport]) -> Finding {
     }
 }
 
-/// The bytes of memory of this machine, if one of the replicas runs on it.
-fn local_memory(reports: &[&StatusReport]) -> Option<u64> {
-    let mut addresses = reports
-        .iter()
-        .filter_map(|report| report.address.parse::<SocketAddr>().ok());
-    let system = rustix::system::sysinfo();
-    #[allow(
-        clippy::useless_conversion,
-        reason = "it has 32 bits on some platforms"
-    )]
-    let bytes = u64::from(system.totalram) * u64::from(system.mem_unit);
-    addresses
-        .any(|address| address.ip().is_loopback() || interface_with(address.ip()).is_some())
-        .then_some(bytes)
+/// The least memory that a replica's machine or cgroup has, and that replica's index. Releases before 0.6.0 don't report it.
+fn least_memory(reports: &[&StatusReport]) -> Option<(u64, u8)> {
+    let of = |report: &&StatusReport| Some((report.usage.as_ref()?.available_bytes?, report.index));
+    reports.iter().filter_map(of).min()
 }
 
-fn memory_limit(limit: u64, local_memory: Option<u64>, shards: u64) -> Finding {
-    let detail = match local_memory {
+fn memory_limit(limit: u64, least_memory: Option<(u64, u8)>, shards: u64) -> Finding {
+    let detail = match least_memory {
         _ if limit == 0 => {
             "there is none, so clients can exhaust every replica's memory at once".to_owned()
         }
-        Some(memory) if limit > highest_limit(memory, shards) => format!(
-            "{} MiB{} leave no reserve on this machine, which has {} MiB",
+        Some((memory, index)) if limit > highest_limit(memory, shards) => format!(
+            "{} MiB{} leave no reserve at replica {index}, whose machine or cgroup has {} MiB",
             limit >> 20,
             if shards > 1 {
                 format!(" for each of {shards} shards")
@@ -206,7 +195,7 @@ fn memory_limit(limit: u64, local_memory: Option<u64>, shards: u64) -> Finding {
 
 fn store(
     (group, config): (&Group<'_>, &Config),
-    local_memory: Option<u64>,
+    least_memory: Option<(u64, u8)>,
     shards: u64,
 ) -> anyhow::Result<Vec<Finding>> {
     let settings = group.run_in(config, &[b"config", b"get"])?;
@@ -216,7 +205,7 @@ fn store(
         .iter()
         .find(|[name, _]| name == "memory-limit");
     let limit = limit.map_or(Ok(0), |[_, bytes]| bytes.parse())?;
-    let memory = memory_limit(limit, local_memory, shards);
+    let memory = memory_limit(limit, least_memory, shards);
     let users = group.run_in(config, &[b"acl", b"list"])?;
     let open = users.iter().filter_map(|line| {
         let words: Vec<_> = line.split(' ').collect();
@@ -243,20 +232,24 @@ mod tests {
 
     #[test]
     fn a_memory_limit_that_the_machine_cannot_hold_is_named() {
-        let mut report = voter(1);
-        report.address = "127.0.0.1:7000".into();
-        let memory = local_memory(&[&report]).unwrap();
+        let (memory, mut reports) = (512 << 20, [1, 2, 3].map(voter));
+        for (index, bytes) in [(0, 8 * memory), (1, memory)] {
+            let report = &mut reports[usize::from(index)];
+            report.index = index;
+            report.usage.get_or_insert_default().available_bytes = Some(bytes);
+        }
+        let least = least_memory(&reports.each_ref());
         for (limit, memory, expected) in [
-            (0, Some(memory), "there is none"),
-            (memory / 4 * 3, Some(memory), "bytes"),
-            (memory, Some(memory), "no reserve"),
+            (0, least, "there is none"),
+            (memory / 4 * 3, least, "bytes"),
+            (memory, least, "no reserve at replica 1"),
             (memory, None, "bytes"),
         ] {
             let finding = memory_limit(limit, memory, 1);
             assert!(finding.detail.contains(expected), "{finding:?}");
         }
         assert!(
-            memory_limit(memory / 2, Some(memory), 2)
+            memory_limit(memory / 2, least, 2)
                 .detail
                 .contains("each of 2 shards leave no reserve")
         );

@@ -22,7 +22,8 @@ use electrode_replica::{
     ClusterReport, EventFlags, Interest, Local, LocalClient, Metric, RedisPort,
 };
 use electrode_store::cluster::Shard;
-use electrode_vr::Time;
+use electrode_store::settings::MEMORY_LIMIT;
+use electrode_vr::{CoreMachine as _, Time};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::Replica;
@@ -30,6 +31,7 @@ use super::app::App;
 use super::flags::{Flags, Quota, Writer};
 use super::key::{client_keys, is_none};
 use super::reload::Reloads;
+use super::reserve::Reserve;
 use super::resources::{Needs, Resources};
 use super::{sentinel, shards};
 use crate::cluster::shard_count;
@@ -252,12 +254,16 @@ impl ServerOptions {
                 tracing::info!(encrypted, "serving Sentinel clients at {address}");
             }
         }
+        // A replica that is killed while it loads its state never sees the stored limit.
+        let (mut reserve, flag) = (Reserve::default(), self.settings.given.get(MEMORY_LIMIT));
+        reserve.check(flag.and_then(|bytes| bytes.parse().ok()).unwrap_or(0));
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         Ok(Port {
             server: RedisServer::new(self.settings, machine.clone(), entropy),
             sockets,
             machine,
             defragmenter: Defragmenter::default(),
+            reserve,
             reloads,
             reported,
         })
@@ -270,6 +276,7 @@ pub(super) struct Port {
     sockets: Sockets,
     machine: Machine,
     defragmenter: Defragmenter,
+    reserve: Reserve,
     reloads: Reloads,
     reported: Reported,
 }
@@ -301,6 +308,9 @@ impl LocalClient for Port {
         super::allocator::release_pages(replica.clock);
         let interest = self.server.poll(&mut replica, &mut self.sockets);
         self.defragmenter.poll(&self.machine, replica.clock);
+        if let Some(settings) = self.machine.stored_settings() {
+            self.reserve.check(settings.memory_limit.unwrap_or(0));
+        }
         interest
     }
 

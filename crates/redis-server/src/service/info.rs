@@ -130,19 +130,21 @@ impl Service {
     }
 
     fn memory(&self) -> Fields {
-        let used = self.machine.store().used_bytes();
+        let dataset = self.machine.store().used_bytes();
+        // Redis's tools divide one by the other to see how full the store is.
+        let (used, most) = (self.machine.store().closest_limit()).unwrap_or((dataset, 0));
         let mut fields = fields! {
             "used_memory": used,
             "used_memory_human": human(used),
-            "used_memory_dataset": used,
+            "used_memory_dataset": dataset,
             "used_memory_footprint": self.machine.store().footprint(),
             "used_memory_allocated": self.machine.store().allocated_bytes(),
             "active_defrag_moved_bytes": self.machine.defragmented_bytes(),
             "lazyfree_pending_objects": electrode_store::lazy_free::pending(),
             "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
-            "maxmemory": self.quota(),
-            "maxmemory_human": human(self.quota()),
+            "maxmemory": most,
+            "maxmemory_human": human(most),
             "maxmemory_policy": self.setting(electrode_store::settings::POLICY),
         };
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

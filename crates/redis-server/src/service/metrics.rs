@@ -12,6 +12,7 @@ impl Service {
     pub(crate) fn metrics(&self) -> Vec<Metric> {
         let store = self.machine.store();
         let evicts = store.policy() != Policy::NoEviction;
+        let (data, data_limit) = store.closest_limit().unwrap_or((store.footprint(), 0));
         let mut metrics = vec![
             (
                 "store_keys",
@@ -37,6 +38,16 @@ impl Service {
                 "store_footprint_limit_bytes",
                 "The footprint at which the memory limit is reached; 0 if there is none.",
                 store.most_footprint().unwrap_or(0),
+            ),
+            (
+                "store_data_bytes",
+                "Size of the data, as the limit that is closer to being reached counts it; without a limit the footprint.",
+                data,
+            ),
+            (
+                "store_data_limit_bytes",
+                "That limit: the quota, or the footprint at which the memory limit is reached; 0 if there is none.",
+                data_limit,
             ),
             (
                 "store_allocated_bytes",

@@ -180,6 +180,26 @@ fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
 }
 
 #[test]
+fn info_and_the_metrics_show_a_full_store_at_whichever_limit_refuses() {
+    for quota in ["0", "1gb", "100mb"] {
+        let (mut lab, client) = limited(level::LATEST);
+        lab.say(&client, &command(&["config", "set", "maxmemory", quota]));
+        let mut is_refused = |key: u32| {
+            let grows = command(&["setrange", &key.to_string(), "1000000", "x"]);
+            lab.say(&client, &grows).starts_with("-OOM")
+        };
+        assert!((0..300).any(&mut is_refused));
+        let (info, metrics) = (lab.say(&client, b"info memory\r\n"), lab.server.metrics());
+        let [used, most] = ["store_data_bytes", "store_data_limit_bytes"]
+            .map(|name| metrics.iter().find(|metric| metric.0 == name).unwrap().2);
+        assert!((100..=101).contains(&(100 * used / most)), "{info}");
+        for field in [format!("used_memory:{used} "), format!("maxmemory:{most} ")] {
+            assert!(info.contains(&field), "{field} in {info}");
+        }
+    }
+}
+
+#[test]
 fn an_lfu_policy_counts_uses_without_a_limit() {
     let mut lab = Lab::new("");
     let client = lab.connect();

@@ -194,6 +194,17 @@ impl Kv {
         (self.quota.map(|it| it.footprint)).filter(|it| *it != u64::MAX)
     }
 
+    /// The size of the data and their limit, by the quota or by the memory limit: the one that is closer to being reached.
+    #[must_use]
+    pub fn closest_limit(&self) -> Option<(u64, u64)> {
+        let limits = [
+            self.most_footprint().map(|most| (self.footprint(), most)),
+            self.quota().map(|most| (self.used_bytes(), most)),
+        ];
+        let share = |(used, most): &(u64, u64)| *used as f64 / *most as f64;
+        (limits.into_iter().flatten()).max_by(|one, other| share(one).total_cmp(&share(other)))
+    }
+
     /// Whether writes are refused because the group's disks are full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
