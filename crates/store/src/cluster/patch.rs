@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::as_bytes;
 use crate::data::tree::{Row, Tree};
-use crate::data::value::{CHUNK, End, HashRef, List, ListRef, Rows, Score, Text, Value, ValueRef};
+use crate::data::value::{
+    CHUNK, DeadlinesRef, End, HashRef, List, ListRef, Rows, Score, Text, Value, ValueRef,
+};
 use crate::pipeline::{put, take};
 
 /// One call compares at most so many elements, or so many chunks of a string: about 2 ms.
@@ -217,7 +219,9 @@ impl Patch {
             (self.at, self.in_deadlines) = ([0; 2], true);
         }
         let none = Tree::default();
-        let deadlines = [old, new].map(|it| it.deadlines().map_or(&none, |it| it.by_field()));
+        let [before, after] = [old, new]
+            .map(|hash| (hash.deadlines()).map_or(Rows::Tree(&none), DeadlinesRef::by_field));
+        let deadlines = trees(before, after).expect("trees have their deadlines in trees");
         // The field may have expired at the target, so it comes with its value.
         self.compare(
             deadlines,

@@ -24,7 +24,7 @@ const SPILLED: u8 = 0xc1;
 /// The longest string in most leaves. A write copies its leaf while a snapshot is in use, but not the leaf's spills.
 pub(crate) const IN_LEAF: usize = 80;
 
-/// The longest string in any row.
+/// The longest string in a leaf, and the longest field of a hash in a page.
 pub(crate) const IN_ROW: usize = 255;
 
 /// All numbers with fewer digits fit into 64 bits.
@@ -231,6 +231,14 @@ pub(crate) fn take_number(bytes: &[u8]) -> (u64, &[u8]) {
 pub(crate) fn take_cell(bytes: &[u8]) -> (&[u8], &[u8]) {
     let is_escaped = matches!(bytes, [1..=u8::MAX, ESCAPED, ..]);
     bytes[1..].split_at(usize::from(bytes[0]) + usize::from(is_escaped))
+}
+
+/// A row whose last cell is spilled, with that string in its place.
+pub(crate) fn unspilled(row: &[u8], string: &[u8]) -> Vec<u8> {
+    let front = row
+        .strip_suffix(&[SPILLED])
+        .expect("its last cell is spilled");
+    [front, &[ESCAPED], string].concat()
 }
 
 /// The bytes of a new row.

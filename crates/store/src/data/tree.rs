@@ -117,6 +117,11 @@ pub(crate) trait Row: Clone + Debug + 'static {
         Element::default()
     }
 
+    /// The string at the end of a row that has spilled only that. A small collection stores it in place.
+    fn last_string(_: Raw<'_, Self::Spill>) -> Option<&[u8]> {
+        None
+    }
+
     /// Starts to load what a spill points to into the processor's cache.
     #[inline]
     fn prefetch(_: &Self::Spill) {}

@@ -27,7 +27,7 @@ use super::tree::{Purpose, Row, Seen, SortKey, TOGETHER, Together, prefetch, pre
 use form::FormRef;
 
 pub(crate) use chunked::{CHUNK, Chunked, Joined, Text};
-pub(crate) use deadlines::Deadlines;
+pub(crate) use deadlines::DeadlinesRef;
 pub(crate) use form::Rows;
 pub(crate) use hash::{Hash, HashRef};
 pub(crate) use list::{End, List, ListRef};
@@ -354,7 +354,7 @@ impl<'a> ValueRef<'a> {
 
     /// The deadlines of its fields, if it is a hash that has some.
     #[inline]
-    pub(crate) fn deadlines(self) -> Option<&'a Deadlines> {
+    pub(crate) fn deadlines(self) -> Option<DeadlinesRef<'a>> {
         Hash::of(self)?.deadlines()
     }
 

@@ -382,7 +382,7 @@ fn begin_in_hash(hash: HashRef<'_>, skip: u64, count: usize) -> Piece {
         put_deadlines(hash, &mut piece);
         return piece;
     };
-    let (deadlines, skip) = deadlines.by_field().range_from_byte(skip);
+    let (deadlines, skip) = deadlines.by_field().iter_from_byte(skip);
     let mut piece = Piece::new(skip, count);
     put_elements(deadlines, &mut piece);
     piece

@@ -10,7 +10,7 @@ use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
 use super::key::Key;
-use crate::data::clocks::{Clocks, clock_of};
+use crate::data::clocks::Clocks;
 use crate::data::element::{
     Element, IN_LEAF, Spills, Writer, little_endian, take_number, width_of,
 };
@@ -266,25 +266,21 @@ impl<'a> Entry<'a> {
     #[inline]
     pub(crate) fn has_expired(&self, time: Clocks) -> bool {
         time.has_passed(self.expires)
-            || (self.value.deadlines())
-                .is_some_and(|it| it.schedule().count_passed(time) == self.value.len())
+            || (self.value.deadlines()).is_some_and(|it| it.count_passed(time) == self.value.len())
     }
 
     /// Whether one of its fields has expired by this time.
     pub(super) fn has_field_due(&self, time: Clocks) -> bool {
-        (self.value.deadlines()).is_some_and(|it| it.schedule().first_passed(time).is_some())
+        (self.value.deadlines()).is_some_and(|it| it.first_passed(time).is_some())
     }
 
     /// The first deadline of its fields on each clock, or 0.
     #[inline]
     pub(super) fn first_of_fields(&self) -> [u64; 2] {
-        let mut first = [0; 2];
-        if let Some(deadlines) = self.value.deadlines() {
-            for (expires, _) in deadlines.schedule().first() {
-                first[clock_of(expires)] = expires;
-            }
-        }
-        first
+        let Some(deadlines) = self.value.deadlines() else {
+            return [0; 2];
+        };
+        (deadlines.first()).map(|first| first.map_or(0, |(expires, _)| expires))
     }
 
     /// The hash of all its parts. The key comes last, so that no two entries are hashed as the same bytes.

@@ -1,6 +1,8 @@
-//! The deadlines of a hash's fields.
+//! The deadlines of a hash's fields: a few in the front of its page, or two trees.
 
+use super::form::{Form, FormRef, Rows};
 use crate::data::allocated::{Allocated, rounded};
+use crate::data::clocks::{Clocks, clock_of};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, IN_LEAF};
 use crate::data::numbered::ByName;
@@ -10,6 +12,106 @@ use crate::data::tree::{SortKey, Tree};
 /// When so many deadlines change, and half of all, a new schedule takes less time than two searches for each.
 const MANY: usize = 8;
 
+/// The deadlines and the bytes that a page has room for. Each access of the hash reads all of them.
+const IN_PAGE: (usize, usize) = (32, 2000);
+
+/// The deadlines of a hash that has some.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DeadlinesRef<'a> {
+    /// A small form with the rows by field.
+    Page(&'a [u8]),
+    Trees(&'a Deadlines),
+}
+
+impl PartialEq for DeadlinesRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (DeadlinesRef::Trees(one), DeadlinesRef::Trees(other)) => one == other,
+            _ => self.by_field().iter().eq(other.by_field().iter()),
+        }
+    }
+}
+
+impl<'a> DeadlinesRef<'a> {
+    #[inline]
+    pub(crate) fn by_field(self) -> Rows<'a, ByName> {
+        match self {
+            DeadlinesRef::Page(small) => Rows::Small(small),
+            DeadlinesRef::Trees(trees) => Rows::Tree(&trees.by_field),
+        }
+    }
+
+    /// A field's deadline; 0 if it has none.
+    pub(super) fn of(self, field: &[u8]) -> u64 {
+        let key = SortKey::of(field);
+        let found = match self {
+            DeadlinesRef::Page(small) => {
+                let page = FormRef::<ByName>::Small(small);
+                page.find(key).ok().map(|place| page.item(&place))
+            }
+            DeadlinesRef::Trees(trees) => trees.by_field.lookup(key),
+        };
+        found.map_or(0, |(expires, _)| expires)
+    }
+
+    /// The field that expires first on each clock, behind its deadline. Of equal ones that is the lowest, as in a [`Schedule`].
+    pub(crate) fn first(self) -> [Option<(u64, &'a [u8])>; 2] {
+        let mut first = [None; 2];
+        let mut offer = |(expires, field): (u64, Element<'a>)| {
+            let known = &mut first[clock_of(expires)];
+            if known.is_none_or(|(earlier, _)| expires < earlier) {
+                *known = Some((expires, field.text()));
+            }
+        };
+        match self {
+            DeadlinesRef::Page(_) => self.by_field().iter().for_each(&mut offer),
+            DeadlinesRef::Trees(trees) => trees.schedule.first().for_each(&mut offer),
+        }
+        first
+    }
+
+    /// A field that has expired by this time.
+    pub(crate) fn first_passed(self, time: Clocks) -> Option<&'a [u8]> {
+        let mut first = self.first().into_iter().flatten();
+        Some(first.find(|(expires, _)| time.has_passed(*expires))?.1)
+    }
+
+    /// How many fields have expired by this time.
+    pub(crate) fn count_passed(self, time: Clocks) -> usize {
+        match self {
+            DeadlinesRef::Page(_) => {
+                let rows = self.by_field().iter();
+                rows.filter(|(expires, _)| time.has_passed(*expires))
+                    .count()
+            }
+            DeadlinesRef::Trees(trees) => trees.schedule.count_passed(time),
+        }
+    }
+}
+
+/// As [`Deadlines::replace`] for a page's deadlines. It stops at a field for which there is no room, and returns that.
+pub(super) fn replace_in_page<'a>(
+    page: &mut Form<ByName>,
+    fields: impl Iterator<Item = &'a [u8]>,
+    expires: u64,
+    mut changed: impl FnMut(&[u8], u64),
+) -> Option<&'a [u8]> {
+    for field in fields {
+        let place = page.view().find(SortKey::of(field));
+        let old = place.map_or(0, |place| page.view().item(&place).0);
+        let row = (expires, Element::Text(field));
+        match place {
+            _ if old == expires => continue,
+            Err(_) if page.is_full(IN_PAGE, field.len()) => return Some(field),
+            Err(place) => page.insert(&place, row),
+            Ok(place) if expires == 0 => page.remove(&place),
+            Ok(place) => page.replace(&place, row),
+        }
+        changed(field, old);
+    }
+    None
+}
+
 /// The fields that expire, in two orders. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Deadlines {
@@ -18,29 +120,26 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    pub(crate) fn by_field(&self) -> &Tree<ByName> {
-        &self.by_field
+    /// The trees for the deadlines of a page.
+    pub(super) fn of(page: DeadlinesRef<'_>) -> Deadlines {
+        let by_field = Tree::of(page.by_field().iter());
+        let schedule = Schedule::of(by_field.iter());
+        Deadlines { by_field, schedule }
     }
 
-    pub(crate) fn schedule(&self) -> &Schedule {
-        &self.schedule
-    }
-
-    /// A field's deadline; 0 if it has none.
-    pub(super) fn of(&self, field: &[u8]) -> u64 {
-        let found = self.by_field.lookup(SortKey::of(field));
-        found.map_or(0, |(expires, _)| expires)
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_field.is_empty()
     }
 
     /// Gives fields a deadline, or removes theirs (0). `changed` gets each field that had another one, and that one.
     pub(super) fn replace<'a>(
         &mut self,
-        fields: impl ExactSizeIterator<Item = &'a [u8]>,
+        fields: impl Iterator<Item = &'a [u8]>,
         expires: u64,
         mut changed: impl FnMut(&[u8], u64),
     ) {
         let tree = &mut self.by_field;
-        let is_bulk = fields.len() >= MANY.max(tree.len() / 2);
+        let is_bulk = fields.size_hint().0 >= MANY.max(tree.len() / 2);
         let mut is_outdated = false;
         for field in fields {
             let place = tree.find(SortKey::of(field));

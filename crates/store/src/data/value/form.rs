@@ -1,6 +1,7 @@
 //! The two forms of a list, hash, set or sorted set: a single page while it is small, and trees otherwise. Both have
 //! the same rows, and no result depends on the form.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use bitflags::bitflags;
@@ -9,21 +10,26 @@ use triomphe::Arc;
 
 use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::element::{IN_ROW, Writer};
+use crate::data::element::{IN_ROW, Writer, unspilled};
 use crate::data::tree::{
     self, Block, Front, Page, Raw, Row, Run, SortKey, Tags, Tree, TreePath, bisect,
 };
 
 /// The rows and the bytes at which a page becomes a tree.
-const PAGE: (usize, usize) = (512, 4000);
+pub(super) const PAGE: (usize, usize) = (512, 4000);
 
-/// A tree with at most so many rows, and bytes in a snapshot, becomes a page again. Every tiny hash is within these.
+/// The longest element in a page. Beside a longer one, the nodes of trees are a small part of the memory.
+const IN_PAGE: usize = 4000;
+
+/// A tree with at most so many rows, and bytes in a snapshot, can become a page again. Every tiny hash is within these.
 const SHRUNK: (usize, u64) = (64, 2560);
 
-/// In front of a page: the digest (8), the bytes in a snapshot (2), and the flags (1).
+/// In front of a page: the digest (8), the bytes in a snapshot (2), and the flags (1). With [`Flags::ANNEX`] a length (2)
+/// and so many bytes follow.
 const BYTES: usize = size_of::<u64>();
 const FLAGS: usize = BYTES + size_of::<u16>();
 const FRONT: usize = FLAGS + 1;
+const ANNEX: usize = FRONT + size_of::<u16>();
 
 /// That front.
 #[derive(Clone, Debug)]
@@ -31,8 +37,13 @@ pub(super) struct Sums;
 
 impl Front for Sums {
     #[inline(always)]
-    fn length(_: &[u8]) -> usize {
-        FRONT
+    fn length(block: &[u8]) -> usize {
+        match block.get(FLAGS) {
+            Some(flags) if flags & Flags::ANNEX.bits() != 0 => {
+                ANNEX + usize::from(u16::from_le_bytes([block[FRONT], block[FRONT + 1]]))
+            }
+            _ => FRONT,
+        }
     }
 }
 
@@ -43,6 +54,8 @@ bitflags! {
         const OUTGROWN = 1;
         /// It stores numbers as text, so readers can borrow them.
         const TEXT = 2;
+        /// Its page has another small form in its front: the deadlines of a hash.
+        const ANNEX = 4;
     }
 }
 
@@ -66,6 +79,8 @@ pub(super) struct Large<T: Row, X> {
     pub(super) extra: X,
     digest: u64,
     flags: Flags,
+    /// The most rows that it has had, up to 255.
+    peak: u8,
 }
 
 /// A form for reading. A small one may be a part of its key's row.
@@ -80,12 +95,13 @@ impl<T: Row, X: Clone> Copy for FormRef<'_, T, X> {}
 /// A small form without its spare room.
 #[inline]
 fn trimmed(small: &[u8]) -> &[u8] {
-    &small[..FRONT + Page::new(&small[FRONT..]).used()]
+    let front = Sums::length(small);
+    &small[..front + Page::new(&small[front..]).used()]
 }
 
 #[inline(always)]
 fn run_of<T: Row>(small: &[u8]) -> Run<'_, T> {
-    Run::of(Page::new(&small[FRONT..]))
+    Run::of(Page::new(&small[Sums::length(small)..]))
 }
 
 #[inline]
@@ -132,6 +148,15 @@ impl<'a, T: Row, X: Clone> FormRef<'a, T, X> {
     pub(super) fn small(self) -> Option<&'a [u8]> {
         match self {
             FormRef::Small(small) => Some(trimmed(small)),
+            FormRef::Large(_) => None,
+        }
+    }
+
+    /// The small form in the front of its page.
+    #[inline]
+    pub(super) fn annex(self) -> Option<&'a [u8]> {
+        match self {
+            FormRef::Small(small) => small.get(ANNEX..Sums::length(small)),
             FormRef::Large(_) => None,
         }
     }
@@ -212,11 +237,17 @@ impl<T: Row, X> Default for Form<T, X> {
     }
 }
 
-/// Writes a row of a page, and returns its bytes in a snapshot.
+/// Writes a row of a page, and returns it with its bytes in a snapshot.
 #[inline]
-fn write<T: Row>(view: T::View<'_>, out: &mut Writer) -> u64 {
-    assert!(T::write(view, out).is_none(), "a page has no long strings");
-    T::bytes(Raw::new(out, None))
+fn write<'a, T: Row>(view: T::View<'_>, out: &'a mut Writer) -> (Cow<'a, [u8]>, u64) {
+    let spill = T::write(view, out);
+    let raw = Raw::new(out, spill.as_ref());
+    let bytes = T::bytes(raw);
+    if spill.is_none() {
+        return (Cow::Borrowed(out), bytes);
+    }
+    let string = T::last_string(raw).expect("only the last string of a page's row is long");
+    (unspilled(out, string).into(), bytes)
 }
 
 impl<T: Row, X: Clone + Default> Form<T, X> {
@@ -262,13 +293,35 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
         }
     }
 
-    /// Whether it is a page that has reached these limits, or can't take a string of this length.
-    #[inline]
-    pub(super) fn is_full(&self, (rows, bytes): (usize, usize), longest: usize) -> bool {
-        matches!(self, Form::Small(block) if block.page().len() >= rows || block.page().used() >= bytes || longest > IN_ROW)
+    /// Puts a small form into the front of its page, or removes that.
+    pub(super) fn set_annex(&mut self, annex: Option<&[u8]>) {
+        let Form::Small(block) = self else {
+            unreachable!("only a page has an annex");
+        };
+        let old = trimmed(block.bytes());
+        let (page, mut bytes) = (&old[Sums::length(old)..], Vec::with_capacity(old.len()));
+        bytes.extend_from_slice(&old[..FRONT]);
+        bytes[FLAGS] &= !Flags::ANNEX.bits();
+        if let Some(annex) = annex {
+            bytes[FLAGS] |= Flags::ANNEX.bits();
+            bytes.extend(
+                u16::try_from(annex.len())
+                    .expect("it is small")
+                    .to_le_bytes(),
+            );
+            bytes.extend_from_slice(annex);
+        }
+        bytes.extend_from_slice(page);
+        *block = Block::copy_of((), &bytes, bytes.len());
     }
 
-    /// Prepares for a row whose longest string has this length. Earlier places become invalid.
+    /// Whether it is a page that has reached these limits, or can't take an element of this length.
+    #[inline]
+    pub(super) fn is_full(&self, (rows, bytes): (usize, usize), longest: usize) -> bool {
+        matches!(self, Form::Small(block) if block.page().len() >= rows || block.page().used() >= bytes || longest > IN_PAGE)
+    }
+
+    /// Prepares for an element of this length. Earlier places become invalid.
     #[inline]
     pub(super) fn make_room(&mut self, longest: usize) {
         if self.is_full(PAGE, longest) {
@@ -276,7 +329,7 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
         }
     }
 
-    /// The trees, for a change. A page is converted first; it has to be in the tree's order.
+    /// The trees, for a change. A page is converted first; it has to be in the tree's order, and have no annex.
     pub(super) fn large(&mut self) -> &mut Large<T, X> {
         if let form @ FormRef::Small(_) = self.view() {
             *self = Form::Large(Arc::new(Large {
@@ -284,12 +337,15 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
                 extra: X::default(),
                 digest: form.digest(),
                 flags: form.flags(),
+                peak: 0,
             }));
         }
-        match self {
-            Form::Large(large) => Arc::make_mut(large),
-            Form::Small(_) => unreachable!("it was converted"),
-        }
+        let Form::Large(large) = self else {
+            unreachable!("it was converted");
+        };
+        let large = Arc::make_mut(large);
+        large.peak = (large.peak).max(large.rows.len().try_into().unwrap_or(u8::MAX));
+        large
     }
 
     /// Puts the rows of a page into the order of their hashes.
@@ -300,42 +356,41 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
                 .iter()
                 .map(|at| run.page.tagged_row((*at).into()))
                 .collect();
-            *block = Block::new((), &block.bytes()[..FRONT], true, &rows);
+            *block = Block::new(
+                (),
+                &block.bytes()[..Sums::length(block.bytes())],
+                true,
+                &rows,
+            );
         }
     }
 
-    /// Whether it is a tree that is small enough for a page, unless it has a long string.
+    /// Whether it is a tree that should become a page. It has to lose half of its rows first, so those removals pay for both
+    /// conversions. Otherwise one long element that comes and goes would rebuild it each time.
     #[inline]
     pub(super) fn has_shrunk(&self) -> bool {
-        matches!(self, Form::Large(large) if large.rows.len() <= SHRUNK.0 && large.rows.bytes() <= SHRUNK.1)
+        let Form::Large(large) = self else {
+            return false;
+        };
+        large.rows.len() <= SHRUNK.0.min(usize::from(large.peak) / 2)
+            && large.rows.bytes() <= SHRUNK.1
     }
 
-    /// The same value as a page with its rows in this order. `None`: one has a long string.
-    pub(super) fn as_page<'a, I: Iterator<Item = T::View<'a>>>(
-        &self,
-        rows: impl Fn() -> I,
-    ) -> Option<Self> {
-        let mut out = Writer::new(IN_ROW);
-        for row in rows() {
-            out.clear();
-            T::write(row, &mut out).is_none().then_some(())?;
-        }
+    /// The same value as a page with its rows in this order. They have to fit.
+    pub(super) fn as_page<'a>(&self, rows: impl Iterator<Item = T::View<'a>>) -> Self {
         let mut page = Form::default();
-        rows()
-            .enumerate()
+        rows.enumerate()
             .for_each(|(at, row)| page.insert(&TreePath::default().at(at), row));
         page.set_digest(self.view().digest());
         page.set_flags(self.view().flags(), true);
-        Some(page)
+        page
     }
 
     /// Turns a tree that has shrunk into a page, without its extra.
     #[inline]
     pub(super) fn shrink(&mut self) {
-        if self.has_shrunk()
-            && let Some(page) = self.as_page(|| self.view().rows().iter())
-        {
-            *self = page;
+        if self.has_shrunk() {
+            *self = self.as_page(self.view().rows().iter());
         }
     }
 
@@ -345,10 +400,10 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
             return self.large().rows.insert(place, view);
         };
         let mut out = Writer::new(IN_ROW);
-        let bytes = write::<T>(view, &mut out);
-        let tag = || run_of::<T>(block.bytes()).tag(T::number(Raw::new(&out, None)));
+        let (row, bytes) = write::<T>(view, &mut out);
+        let tag = || run_of::<T>(block.bytes()).tag(T::number(Raw::new(&row, None)));
         let tag = place.tag.unwrap_or_else(tag);
-        block.insert(place.row(), (tag, &out));
+        block.insert(place.row(), (tag, &row));
         recount(block, 0, bytes);
     }
 
@@ -361,8 +416,8 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
             T::bytes(run_of::<T>(block.bytes()).raw(place.row())),
             Writer::new(IN_ROW),
         );
-        let new = write::<T>(view, &mut out);
-        block.replace(place.row(), &out);
+        let (row, new) = write::<T>(view, &mut out);
+        block.replace(place.row(), &row);
         recount(block, old, new);
     }
 

@@ -1,9 +1,10 @@
 //! A map from fields to values, both byte strings.
 
-use super::form::{Flags, Form, FormRef, Rows, is_tiny};
-use super::{Bytes, Deadlines, LENGTH, by_name, hash_pair};
+use super::deadlines::{Deadlines, DeadlinesRef, replace_in_page};
+use super::form::{Flags, Form, FormRef, PAGE, Rows, is_tiny};
+use super::{Bytes, LENGTH, by_name, hash_pair};
 use crate::data::clocks::Clocks;
-use crate::data::element::{Element, Spills, Writer};
+use crate::data::element::{Element, IN_ROW, Spills, Writer};
 use crate::data::tree::{Raw, Row, SortKey, Tags, TreePath, prefetch_bytes};
 use crate::level;
 
@@ -52,6 +53,10 @@ impl Row for Field {
         (2 * LENGTH + raw.length()) as u64
     }
 
+    fn last_string(raw: Raw<'_, Self::Spill>) -> Option<&[u8]> {
+        (raw.name().len() <= IN_ROW).then(|| raw.value().text())
+    }
+
     fn number(raw: Raw<'_, Self::Spill>) -> u64 {
         raw.name().order_hash()
     }
@@ -90,10 +95,10 @@ impl<'a> HashRef<'a> {
 
     /// They are never empty.
     #[inline]
-    pub(crate) fn deadlines(self) -> Option<&'a Deadlines> {
+    pub(crate) fn deadlines(self) -> Option<DeadlinesRef<'a>> {
         match self.0 {
-            FormRef::Small(_) => None,
-            FormRef::Large(large) => large.extra.as_deref(),
+            FormRef::Small(_) => self.0.annex().map(DeadlinesRef::Page),
+            FormRef::Large(large) => large.extra.as_deref().map(DeadlinesRef::Trees),
         }
     }
 
@@ -107,14 +112,14 @@ impl<'a> HashRef<'a> {
     #[inline]
     pub(crate) fn value_at(self, field: &[u8], time: Clocks) -> Option<Element<'a>> {
         let value = self.value(field)?;
-        let due = (self.deadlines()).filter(|it| it.schedule().first_passed(time).is_some());
+        let due = (self.deadlines()).filter(|it| it.first_passed(time).is_some());
         (!due.is_some_and(|it| time.has_passed(it.of(field)))).then_some(value)
     }
 
     /// How many of its fields have expired by this time.
     #[inline]
     pub(crate) fn count_expired(self, time: Clocks) -> usize {
-        (self.deadlines()).map_or(0, |deadlines| deadlines.schedule().count_passed(time))
+        (self.deadlines()).map_or(0, |deadlines| deadlines.count_passed(time))
     }
 
     /// An equal hash whose fields and values have [`Element::text`], also after changes.
@@ -140,7 +145,9 @@ impl Hash {
         let key = by_name(field);
         let place = self.find_in_tiny(level, key, value).unwrap_or_else(|| {
             self.outgrow();
-            self.0.make_room(field.len().max(value.len()));
+            if self.0.is_full(PAGE, value.len()) || field.len() > IN_ROW {
+                self.leave_page();
+            }
             self.0.view().find(key)
         });
         let row = match self.0.view().flags().contains(Flags::TEXT) {
@@ -195,17 +202,32 @@ impl Hash {
         }
     }
 
+    /// Turns a page that isn't tiny into trees.
+    fn leave_page(&mut self) {
+        if let Some(page @ DeadlinesRef::Page(_)) = self.view().deadlines() {
+            let deadlines = Box::new(Deadlines::of(page));
+            self.0.set_annex(None);
+            self.0.large().extra = Some(deadlines);
+        } else {
+            self.0.large();
+        }
+    }
+
     /// Makes it tiny if it fits again.
     fn settle(&mut self) {
         let hash = self.view();
+        let fits = |longest: usize| is_tiny(2 * self.len(), hash.length(), longest);
+        let row_fits =
+            |(field, value): (Element<'_>, Element<'_>)| fits(field.len().max(value.len()));
         if !hash.fields().is_tiny()
             && hash.deadlines().is_none()
-            && is_tiny(2 * self.len(), hash.length(), 0)
+            && fits(0)
+            && hash.fields().iter().all(row_fits)
         {
-            // A long string keeps it a tree.
-            self.0.shrink();
-            self.0
-                .set_flags(Flags::OUTGROWN, matches!(self.0, Form::Large(_)));
+            if let Form::Large(_) = self.0 {
+                self.0 = self.0.as_page(hash.fields().iter());
+            }
+            self.0.set_flags(Flags::OUTGROWN, false);
         }
     }
 
@@ -234,23 +256,41 @@ impl Hash {
     /// The same for several fields, one at least.
     pub(crate) fn set_deadlines<'a>(
         &mut self,
-        fields: impl ExactSizeIterator<Item = &'a [u8]>,
+        mut fields: impl ExactSizeIterator<Item = &'a [u8]>,
         expires: u64,
     ) {
         if expires == 0 && self.view().deadlines().is_none() {
             return;
         }
         self.outgrow();
-        let (deadlines, mut terms) = (&mut self.0.large().extra, 0_u64);
-        (deadlines.get_or_insert_default()).replace(fields, expires, |field, old| {
+        let mut terms = 0_u64;
+        let mut changed = |field: &[u8], old| {
             let term = |expires| match expires {
                 0 => 0,
                 // Rotated, so that no field's term can cancel it.
                 _ => hash_pair(expires, field).rotate_left(32),
             };
             terms = terms.wrapping_add(term(expires)).wrapping_sub(term(old));
-        });
-        deadlines.take_if(|deadlines| deadlines.by_field().is_empty());
+        };
+        let mut left_over = None;
+        if let Form::Small(_) = self.0 {
+            let annex = self.0.view().annex().map(FormRef::Small);
+            let mut page = annex.map_or_else(Form::default, FormRef::owned);
+            left_over = replace_in_page(&mut page, &mut fields, expires, &mut changed);
+            let has_rows = page.view().rows().len() > 0;
+            self.0.set_annex(page.view().small().filter(|_| has_rows));
+            if left_over.is_some() {
+                self.leave_page();
+            }
+        }
+        if let Form::Large(_) = self.0 {
+            let (deadlines, fields) = (
+                &mut self.0.large().extra,
+                left_over.into_iter().chain(fields),
+            );
+            (deadlines.get_or_insert_default()).replace(fields, expires, changed);
+            deadlines.take_if(|deadlines| deadlines.is_empty());
+        }
         self.0.replace_term(0, terms);
         self.settle();
     }
@@ -258,7 +298,7 @@ impl Hash {
     /// Removes at most so many fields that have expired by this time, and returns their number.
     pub(crate) fn remove_expired(&mut self, time: Clocks, most: usize) -> usize {
         let remove_next = |_: &usize| {
-            let next = (self.view().deadlines()).and_then(|it| it.schedule().first_passed(time));
+            let next = (self.view().deadlines()).and_then(|it| it.first_passed(time));
             next.map(Bytes::from)
                 .is_some_and(|field| self.remove(&field))
         };

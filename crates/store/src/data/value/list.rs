@@ -37,6 +37,10 @@ impl Row for Item {
         out.cell(element)
     }
 
+    fn last_string(raw: Raw<'_, Bytes>) -> Option<&[u8]> {
+        raw.spill.map(|string| &**string)
+    }
+
     #[inline]
     fn bytes(raw: Raw<'_, Bytes>) -> u64 {
         (LENGTH + Element::length(raw.bytes, raw.spill)) as u64

@@ -33,6 +33,10 @@ impl Row for Member {
         (LENGTH + Element::length(raw.bytes, raw.spill)) as u64
     }
 
+    fn last_string(raw: Raw<'_, Bytes>) -> Option<&[u8]> {
+        raw.spill.map(|string| &**string)
+    }
+
     fn number(raw: Raw<'_, Bytes>) -> u64 {
         Member::read(raw).order_hash()
     }

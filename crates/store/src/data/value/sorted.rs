@@ -131,6 +131,10 @@ impl Row for Member {
         (LENGTH + size_of::<f64>() + Element::length(take_number(raw.bytes).1, raw.spill)) as u64
     }
 
+    fn last_string(raw: Raw<'_, Bytes>) -> Option<&[u8]> {
+        raw.spill.map(|string| &**string)
+    }
+
     fn number(raw: Raw<'_, Bytes>) -> u64 {
         Member::name(raw).order_hash()
     }
@@ -421,10 +425,8 @@ impl Sorted {
 
     fn follow_removal(&mut self, terms: u64) {
         self.0.replace_term(terms, 0);
-        if self.0.has_shrunk()
-            && let Some(page) = self.0.as_page(|| self.view().ranks().iter())
-        {
-            self.0 = page;
+        if self.0.has_shrunk() {
+            self.0 = self.0.as_page(self.view().ranks().iter());
         }
     }
 }

@@ -6,11 +6,17 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
+use crate::data::clocks::Clocks;
 use crate::data::element::Element;
 
-/// Mostly short, and sometimes too long for a cell.
+/// Mostly short, and sometimes too long for a leaf, or for a page.
 fn text(number: u16) -> Vec<u8> {
-    let length = if number % 211 == 210 { 300 } else { number % 9 };
+    let length = match number % 211 {
+        210 => 300,
+        209 => 3997,
+        208 => 3998,
+        _ => number % 9,
+    };
     format!("{number}{}", "x".repeat(length.into())).into_bytes()
 }
 
@@ -133,6 +139,86 @@ proptest! {
         let value_bytes = sum(values.iter().map(|value| 4 + value.len() as u64));
         prop_assert_eq!(hash.fields().bytes(), bytes + value_bytes);
         prop_assert_eq!(list.elements().bytes(), sum(queue.iter().map(|it| 4 + it.len() as u64)));
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn deadlines_in_a_page_and_in_trees_expire_in_the_same_order(
+        steps in vec((0..60_u16, 0..6_u64), 1..120),
+        now in 0..7_u64,
+    ) {
+        let (mut hash, mut trees) = (Hash::default(), Hash::default());
+        // A long field without a deadline keeps it in trees.
+        trees.set(&text(210), b"v");
+        for (name, time) in steps {
+            for hash in [&mut hash, &mut trees] {
+                hash.set(&text(name), &text(150 + name));
+                hash.set_deadline(&text(name), time | (time % 2) << 63);
+            }
+            prop_assert_eq!(hash.view().deadlines(), trees.view().deadlines());
+        }
+        let time = Clocks { wall: now, elapsed: Some(now), is_importing: false };
+        prop_assert_eq!(hash.view().count_expired(time), trees.view().count_expired(time));
+        while hash.remove_expired(time, 1) + trees.remove_expired(time, 1) > 0 {
+            prop_assert_eq!(hash.view().deadlines(), trees.view().deadlines());
+        }
+    }
+
+    /// The rows that conversions copy are paid for by the changes between them.
+    #[test]
+    fn elements_that_come_and_go_rebuild_no_collection_again_and_again(
+        staying in 0..140_u16,
+        lengths in vec(prop::sample::select(&[5_usize, 300, 1700, 4001][..]), 1..4),
+    ) {
+        const ROUNDS: usize = 30;
+        let score = Score::new(1.0).unwrap();
+        let (mut list, mut set, mut sorted): (List, Set, Sorted) = Default::default();
+        let (mut were_pages, mut copied) = ([true; 3], [0; 3]);
+        let mut change = |element: &[u8], adds: bool| {
+            if adds {
+                list.push(End::Right, element);
+                set.add(element);
+                sorted.set(element, score);
+            } else {
+                list.pop(End::Right);
+                set.remove(element);
+                sorted.remove(element);
+            }
+            let pages = [list.view().0.small(), set.view().0.small(), sorted.view().0.small()];
+            for (kind, page) in pages.into_iter().enumerate() {
+                if std::mem::replace(&mut were_pages[kind], page.is_some()) != page.is_some() {
+                    copied[kind] += list.len();
+                }
+            }
+        };
+        (0..staying).for_each(|number| change(format!("{number:x>30}").as_bytes(), true));
+        let passing: Vec<_> = (b'a'..).zip(&lengths).map(|(byte, length)| vec![byte; *length]).collect();
+        for adds in [true, false].repeat(ROUNDS) {
+            passing.iter().for_each(|element| change(element, adds));
+        }
+        let changes = usize::from(staying) + 2 * ROUNDS * passing.len();
+        prop_assert!(copied.iter().all(|rows| *rows <= 2 * changes), "{:?}", copied);
+    }
+}
+
+#[test]
+fn a_small_hash_stays_a_page_with_a_long_value_and_with_deadlines() {
+    let mut hash = Hash::default();
+    (0..60).for_each(|name| _ = hash.set(&text(name), b"v"));
+    type Change = fn(&mut Hash);
+    let changes: [(Change, bool); 4] = [
+        (|hash| _ = hash.set(b"long", &[7; 4000]), false),
+        (|hash| hash.set_deadline(&text(3), 5), false),
+        (|hash| _ = hash.remove(b"long"), false),
+        (|hash| hash.set_deadline(&text(3), 0), true),
+    ];
+    for (change, is_tiny) in changes {
+        change(&mut hash);
+        assert!(hash.view().0.small().is_some());
+        assert_eq!(hash.view().fields().is_tiny(), is_tiny);
     }
 }
 
