@@ -92,12 +92,16 @@ impl<S> Head<S> {
         let later = (self.bits() & !below(rows.end)).unbounded_shr(rows.len() as u32);
         self.spilled = (self.bits() & below(rows.start) | later).to_le_bytes();
         self.spills.drain(spills).for_each(take);
-        trim(&mut self.spills);
+        if self.spills.is_empty()
+            || self.spills.capacity() > capacity_for::<S>(self.spills.len() + 2)
+        {
+            fit(&mut self.spills);
+        }
     }
 }
 
 /// How many items fit into the size class of so many.
-fn capacity_for<I>(items: usize) -> usize {
+pub(super) fn capacity_for<I>(items: usize) -> usize {
     size_class(items * size_of::<I>()) / size_of::<I>()
 }
 
@@ -113,13 +117,6 @@ pub(super) fn fit<I>(items: &mut Vec<I>) {
     let mut smaller = Vec::with_capacity(capacity_for::<I>(items.len()));
     smaller.append(items);
     *items = smaller;
-}
-
-/// The same after a removal, unless one of the next insertions would undo it.
-pub(super) fn trim<I>(items: &mut Vec<I>) {
-    if items.is_empty() || items.capacity() > capacity_for::<I>(items.len() + 2) {
-        fit(items);
-    }
 }
 
 /// The allocations of a row's spill, as its tree counts them.

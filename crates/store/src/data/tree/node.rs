@@ -3,7 +3,7 @@
 use triomphe::Arc;
 
 use super::index::{Heads, SortKey};
-use super::leaf::{Growth, Leaf, fit, insert_at, trim};
+use super::leaf::{Growth, Leaf, capacity_for, fit, insert_at};
 use super::prefix::shared_length;
 use super::route::Route;
 use super::{MOST, Raw, Row};
@@ -84,7 +84,7 @@ impl<T: Row> Inner<T> {
         Inner { children, heads }
     }
 
-    /// Its allocations, without those of its children. Spare room for children is left out, since a copy has none.
+    /// Its allocations, without those of its children. The children always have the smallest size class, as in a copy.
     fn own_bytes(&self) -> usize {
         let children = self.children.iter();
         let separators = children.map(|child| child.separator.bytes.allocated());
@@ -95,7 +95,9 @@ impl<T: Row> Inner<T> {
     }
 
     fn renew_heads(&mut self) {
-        trim(&mut self.children);
+        if self.children.capacity() > capacity_for::<Child<T>>(self.children.len()) {
+            fit(&mut self.children);
+        }
         *self = Inner::of(std::mem::take(&mut self.children));
     }
 
