@@ -12,6 +12,7 @@ impl Service {
     pub(crate) fn metrics(&self) -> Vec<Metric> {
         let store = self.machine.store();
         let evicts = store.policy() != Policy::NoEviction;
+        let (data, data_limit) = store.closest_limit().unwrap_or((store.footprint(), 0));
         let mut metrics = vec![
             (
                 "store_keys",
@@ -30,7 +31,7 @@ impl Service {
             ),
             (
                 "store_footprint_bytes",
-                "Estimated memory of the keys and values, as the memory limit counts it.",
+                "Memory of the keys and values at the largest voter, as the memory limit counts it. Without a limit it is an estimate.",
                 store.footprint(),
             ),
             (
@@ -39,9 +40,19 @@ impl Service {
                 store.most_footprint().unwrap_or(0),
             ),
             (
+                "store_data_bytes",
+                "Size of the data, as the limit that is closer to being reached counts it; without a limit the footprint.",
+                data,
+            ),
+            (
+                "store_data_limit_bytes",
+                "That limit: the quota, or the footprint at which the memory limit is reached; 0 if there is none.",
+                data_limit,
+            ),
+            (
                 "store_allocated_bytes",
-                "Memory that is allocated for the keys and values: the last count, scaled by the change of the footprint.",
-                self.machine.allocated_bytes(),
+                "Memory that this replica has allocated for the keys and values.",
+                store.allocated_bytes(),
             ),
             (
                 "store_defragmented_bytes_total",

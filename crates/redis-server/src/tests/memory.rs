@@ -8,7 +8,7 @@ use crate::{Machine, Settings, Workers};
 
 const MIB: usize = 1 << 20;
 
-/// Clients get about 70 MiB while the store is empty.
+/// Clients get about 74 MiB while the store is empty.
 fn limited(level: u32) -> (Lab, Stream) {
     let machine = Machine::new(Kv::default(), Workers::Threads);
     let mut lab = Lab::of(Settings::default(), machine, level);
@@ -34,7 +34,7 @@ fn open(clients: &[Stream]) -> usize {
 
 #[test]
 fn unread_replies_are_bounded_whether_they_are_long_or_short() {
-    for (length, count, most) in [(4 * MIB, 40, 18), (100_000, 500, 380)] {
+    for (length, count, most) in [(4 * MIB, 40, 18), (100_000, 500, 395)] {
         let (mut lab, client) = limited(level::LATEST);
         lab.say(&client, &command(&["set", "k", &"v".repeat(length)]));
         let clients = stalled(&mut lab, count, b"get k\r\n");
@@ -95,7 +95,7 @@ fn open_transactions_are_bounded() {
     let queued = (0..100)
         .take_while(|_| lab.say(&client, &set) == "+QUEUED ")
         .count();
-    assert!((40..72).contains(&queued), "{queued}");
+    assert!((40..75).contains(&queued), "{queued}");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
     ] {
         let (mut lab, client) = limited(level::LATEST);
         // This leaves 26 MiB for clients.
-        lab.say(&client, b"setrange filler 188000000 x\r\n");
+        lab.say(&client, b"setrange filler 198000000 x\r\n");
         let clients: Vec<_> = (0..55).map(|_| lab.connect()).collect();
         clients.iter().for_each(|client| client.send(&input));
         lab.is_broken = true;
@@ -155,7 +155,7 @@ fn commands_that_exceed_the_budget_only_together_wait_for_each_other() {
 #[test]
 fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
     let (mut lab, client) = limited(level::LATEST);
-    lab.say(&client, b"setrange filler 188000000 x\r\n");
+    lab.say(&client, b"setrange filler 198000000 x\r\n");
     let value = "v".repeat(15 * MIB);
     let atomic = |value, count| {
         [
@@ -176,6 +176,55 @@ fn a_command_that_exceeds_the_budget_alone_is_not_told_to_try_again() {
             "{said}"
         );
         assert_eq!(lab.say(&client, b"exists k\r\n"), ":0 ");
+    }
+}
+
+#[test]
+fn info_and_the_metrics_show_a_full_store_at_whichever_limit_refuses() {
+    for quota in ["0", "1gb", "100mb"] {
+        let (mut lab, client) = limited(level::LATEST);
+        lab.say(&client, &command(&["config", "set", "maxmemory", quota]));
+        let mut is_refused = |key: u32| {
+            let grows = command(&["setrange", &key.to_string(), "1000000", "x"]);
+            lab.say(&client, &grows).starts_with("-OOM")
+        };
+        assert!((0..300).any(&mut is_refused));
+        let (info, metrics) = (lab.say(&client, b"info memory\r\n"), lab.server.metrics());
+        let [used, most] = ["store_data_bytes", "store_data_limit_bytes"]
+            .map(|name| metrics.iter().find(|metric| metric.0 == name).unwrap().2);
+        assert!((100..=101).contains(&(100 * used / most)), "{info}");
+        for field in [format!("used_memory:{used} "), format!("maxmemory:{most} ")] {
+            assert!(info.contains(&field), "{field} in {info}");
+        }
+    }
+}
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_that_deletes_the_keys_of_a_large_tag_may_use_the_room_of_the_store() {
+    const SCRIPT: &str = "local names = redis.call('smembers', 'tag')
+        for at = 1, #names, 1000 do redis.call('del', unpack(names, at, at + 999)) end
+        return redis.call('unlink', 'tag')";
+    // The script's values exceed the clients' budget, and then its writes exceed half of that.
+    for (count, length) in [(700_000, 37), (100_000, 380)] {
+        let (mut lab, client) = limited(level::LATEST);
+        lab.say(&client, b"config set busy-reply-threshold 60000\r\n");
+        // Lua hashes only some bytes of a long string, so names differ throughout.
+        let name = |number| {
+            let digits = format!("{:015x}", electrode_vr::SplitMix64(number).next() >> 4);
+            digits.repeat(length / 15 + 1)[..length].to_owned()
+        };
+        for first in (0..count).step_by(2000) {
+            let names: Vec<_> = (first..first + 2000).map(name).collect();
+            let names = || names.iter().map(String::as_str);
+            let sadd = ["sadd", "tag"].into_iter().chain(names());
+            let pairs = names().step_by(100).flat_map(|name| [name, "old"]);
+            let mset = ["mset"].into_iter().chain(pairs);
+            lab.say(&client, &command(&sadd.collect::<Vec<_>>()));
+            lab.say(&client, &command(&mset.collect::<Vec<_>>()));
+        }
+        assert_eq!(lab.say(&client, &command(&["eval", SCRIPT, "0"])), ":1 ");
+        assert_eq!(lab.say(&client, b"dbsize\r\n"), ":0 ");
     }
 }
 

@@ -12,6 +12,7 @@
 use std::cmp::Ordering;
 use std::ops::{Deref, DerefMut};
 
+use super::allocated::{Allocated, rounded};
 use super::defrag::{Pass, Relocate};
 use super::tree::Raw;
 use super::value::{Bytes, hash_of};
@@ -23,7 +24,7 @@ const SPILLED: u8 = 0xc1;
 /// The longest string in most leaves. A write copies its leaf while a snapshot is in use, but not the leaf's spills.
 pub(crate) const IN_LEAF: usize = 80;
 
-/// The longest string in any row.
+/// The longest string in a leaf, and the longest field of a hash in a page.
 pub(crate) const IN_ROW: usize = 255;
 
 /// All numbers with fewer digits fit into 64 bits.
@@ -232,6 +233,14 @@ pub(crate) fn take_cell(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes[1..].split_at(usize::from(bytes[0]) + usize::from(is_escaped))
 }
 
+/// A row whose last cell is spilled, with that string in its place.
+pub(crate) fn unspilled(row: &[u8], string: &[u8]) -> Vec<u8> {
+    let front = row
+        .strip_suffix(&[SPILLED])
+        .expect("its last cell is spilled");
+    [front, &[ESCAPED], string].concat()
+}
+
 /// The bytes of a new row.
 pub(crate) struct Writer {
     bytes: [u8; 2 * IN_ROW + 18],
@@ -381,6 +390,18 @@ impl<V> Spills<V> {
             Spills::Both(both) => {
                 let [_, value] = *both;
                 value
+            }
+        }
+    }
+}
+
+impl<V: Allocated> Allocated for Spills<V> {
+    #[inline]
+    fn allocated(&self) -> usize {
+        match self {
+            Spills::One(one) => one.allocated(),
+            Spills::Both(both) => {
+                rounded(size_of::<[V; 2]>()) + both[0].allocated() + both[1].allocated()
             }
         }
     }

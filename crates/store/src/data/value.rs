@@ -20,13 +20,14 @@ use std::sync::LazyLock;
 use siphasher::sip::SipHasher13;
 use twox_hash::XxHash3_64;
 
+use super::allocated::Allocated;
 use super::defrag::{Pass, Relocate};
 use super::tree::{Purpose, Row, Seen, SortKey, TOGETHER, Together, prefetch, prefetch_bytes};
 
 use form::FormRef;
 
 pub(crate) use chunked::{CHUNK, Chunked, Joined, Text};
-pub(crate) use deadlines::Deadlines;
+pub(crate) use deadlines::DeadlinesRef;
 pub(crate) use form::Rows;
 pub(crate) use hash::{Hash, HashRef};
 pub(crate) use list::{End, List, ListRef};
@@ -162,6 +163,21 @@ impl Default for Value {
 impl PartialEq for Value {
     fn eq(&self, other: &Value) -> bool {
         self.view() == other.view()
+    }
+}
+
+impl Allocated for Value {
+    #[inline]
+    fn allocated(&self) -> usize {
+        match self {
+            Value::String(bytes) => bytes.allocated(),
+            Value::Chunked(chunked) => chunked.allocated(),
+            Value::List(list) => list.0.allocated(),
+            Value::Hash(hash) => hash.0.allocated(),
+            Value::Set(set) => set.0.allocated(),
+            Value::Sorted(sorted) => sorted.0.allocated(),
+            Value::Stream(stream) => stream.allocated(),
+        }
     }
 }
 
@@ -338,7 +354,7 @@ impl<'a> ValueRef<'a> {
 
     /// The deadlines of its fields, if it is a hash that has some.
     #[inline]
-    pub(crate) fn deadlines(self) -> Option<&'a Deadlines> {
+    pub(crate) fn deadlines(self) -> Option<DeadlinesRef<'a>> {
         Hash::of(self)?.deadlines()
     }
 

@@ -2,6 +2,7 @@
 
 use super::eviction::Policy;
 use crate::batch::{Header, Kind, Marks, commands::put_bytes};
+use crate::data::allocated::Allocated as _;
 use crate::data::keyspace::Keyspace;
 use crate::kv::{KvOp, KvResult, Operation};
 use crate::{Defragmentation, Kv};
@@ -30,14 +31,19 @@ const CEILING: (u64, u64) = (8, 20 << 20);
 /// Eviction is behind while a limit is exceeded by one part in so many.
 const BEHIND: u64 = 64;
 
-/// The memory of a replica without data. With a fifth of the limit, it is left for the log and for buffers.
+/// The memory of a replica without data. It is left for the log and for buffers, with one part in so many of the limit:
+/// while the data are only estimated, and once they are measured.
 const EMPTY_REPLICA: u64 = 16 << 20;
+const RESERVE: (u64, u64) = (5, 6);
 
 /// Clients' buffers get one part in so many of the footprint's limit, and one in so many of what is unused. A long
 /// command or reply is copied up to three times.
 const CLIENTS: (u64, u64) = (8, 4);
 
-/// They get at least so many bytes, which take a page of XREAD.
+/// A script gets one part in so many of what is unused instead. The primary runs one at a time.
+const SCRIPTS: u64 = 2;
+
+/// Both get at least so many bytes, which take a page of XREAD.
 const LEAST_FOR_CLIENTS: u64 = 20 << 20;
 
 /// An op that finds the store full sweeps up to so many times more.
@@ -70,8 +76,9 @@ impl Quota {
     }
 
     /// The footprint that a process with this memory limit has room for.
-    pub(crate) fn footprint_within(limit: u64) -> u64 {
-        (limit - limit / 5).saturating_sub(EMPTY_REPLICA)
+    pub(crate) fn footprint_within(limit: u64, is_measured: bool) -> u64 {
+        let part = if is_measured { RESERVE.1 } else { RESERVE.0 };
+        (limit - limit / part).saturating_sub(EMPTY_REPLICA)
     }
 
     /// By how much each limit is exceeded, if it is reached.
@@ -153,10 +160,17 @@ impl Quota {
 }
 
 impl Kv {
-    /// An estimate of the memory of the keys and values, which is the same at all replicas.
+    /// The memory of the keys and values as the memory limit counts it, which is the same at all replicas: the last
+    /// [measurements](Kv::measurement), and the estimated change since.
     #[must_use]
     pub fn footprint(&self) -> u64 {
         self.space.footprint()
+    }
+
+    /// The bytes that this replica has allocated for the keys and values, and for its records of their uses.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        (self.space.allocated() + self.uses.allocated()) as u64
     }
 
     /// Whether a snapshot or another clone of it exists.
@@ -181,6 +195,17 @@ impl Kv {
     #[must_use]
     pub fn most_footprint(&self) -> Option<u64> {
         (self.quota.map(|it| it.footprint)).filter(|it| *it != u64::MAX)
+    }
+
+    /// The size of the data and their limit, by the quota or by the memory limit: the one that is closer to being reached.
+    #[must_use]
+    pub fn closest_limit(&self) -> Option<(u64, u64)> {
+        let limits = [
+            self.most_footprint().map(|most| (self.footprint(), most)),
+            self.quota().map(|most| (self.used_bytes(), most)),
+        ];
+        let share = |(used, most): &(u64, u64)| *used as f64 / *most as f64;
+        (limits.into_iter().flatten()).max_by(|one, other| share(one).total_cmp(&share(other)))
     }
 
     /// Whether writes are refused because the group's disks are full.
@@ -227,8 +252,17 @@ impl Kv {
     /// The bytes that the memory limit leaves for clients' long commands and replies. It is the same at all replicas.
     #[must_use]
     pub fn bytes_for_clients(&self) -> Option<usize> {
+        self.budget(CLIENTS.1)
+    }
+
+    /// The same for a script's values. Its writes get half as much.
+    pub(crate) fn bytes_for_scripts(&self) -> Option<usize> {
+        self.budget(SCRIPTS)
+    }
+
+    fn budget(&self, part_of_unused: u64) -> Option<usize> {
         let most = self.most_footprint()?;
-        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / CLIENTS.1;
+        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / part_of_unused;
         usize::try_from(bytes.max(LEAST_FOR_CLIENTS)).ok()
     }
 }
