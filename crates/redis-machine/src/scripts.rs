@@ -100,7 +100,7 @@ struct Limits {
     /// Whether they are those of a worker.
     long: bool,
     time: TimeLimit,
-    /// The bytes that the memory limit leaves for a script.
+    /// The bytes that the memory limit leaves for clients.
     budget: usize,
 }
 
@@ -192,7 +192,7 @@ impl Run {
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
         Run {
             level: stage.level(),
-            budget: stage.bytes_for_scripts().unwrap_or(usize::MAX),
+            budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
             stage: Some(Box::new(stage)),
             header,
             admin: None,

@@ -199,35 +199,6 @@ fn info_and_the_metrics_show_a_full_store_at_whichever_limit_refuses() {
     }
 }
 
-#[cfg(feature = "lua")]
-#[test]
-fn a_script_that_deletes_the_keys_of_a_large_tag_may_use_the_room_of_the_store() {
-    const SCRIPT: &str = "local names = redis.call('smembers', 'tag')
-        for at = 1, #names, 1000 do redis.call('del', unpack(names, at, at + 999)) end
-        return redis.call('unlink', 'tag')";
-    // The script's values exceed the clients' budget, and then its writes exceed half of that.
-    for (count, length) in [(700_000, 37), (100_000, 380)] {
-        let (mut lab, client) = limited(level::LATEST);
-        lab.say(&client, b"config set busy-reply-threshold 60000\r\n");
-        // Lua hashes only some bytes of a long string, so names differ throughout.
-        let name = |number| {
-            let digits = format!("{:015x}", electrode_vr::SplitMix64(number).next() >> 4);
-            digits.repeat(length / 15 + 1)[..length].to_owned()
-        };
-        for first in (0..count).step_by(2000) {
-            let names: Vec<_> = (first..first + 2000).map(name).collect();
-            let names = || names.iter().map(String::as_str);
-            let sadd = ["sadd", "tag"].into_iter().chain(names());
-            let pairs = names().step_by(100).flat_map(|name| [name, "old"]);
-            let mset = ["mset"].into_iter().chain(pairs);
-            lab.say(&client, &command(&sadd.collect::<Vec<_>>()));
-            lab.say(&client, &command(&mset.collect::<Vec<_>>()));
-        }
-        assert_eq!(lab.say(&client, &command(&["eval", SCRIPT, "0"])), ":1 ");
-        assert_eq!(lab.say(&client, b"dbsize\r\n"), ":0 ");
-    }
-}
-
 #[test]
 fn an_lfu_policy_counts_uses_without_a_limit() {
     let mut lab = Lab::new("");

@@ -40,10 +40,7 @@ const RESERVE: (u64, u64) = (5, 6);
 /// command or reply is copied up to three times.
 const CLIENTS: (u64, u64) = (8, 4);
 
-/// A script gets one part in so many of what is unused instead. The primary runs one at a time.
-const SCRIPTS: u64 = 2;
-
-/// Both get at least so many bytes, which take a page of XREAD.
+/// They get at least so many bytes, which take a page of XREAD.
 const LEAST_FOR_CLIENTS: u64 = 20 << 20;
 
 /// An op that finds the store full sweeps up to so many times more.
@@ -252,17 +249,8 @@ impl Kv {
     /// The bytes that the memory limit leaves for clients' long commands and replies. It is the same at all replicas.
     #[must_use]
     pub fn bytes_for_clients(&self) -> Option<usize> {
-        self.budget(CLIENTS.1)
-    }
-
-    /// The same for a script's values. Its writes get half as much.
-    pub(crate) fn bytes_for_scripts(&self) -> Option<usize> {
-        self.budget(SCRIPTS)
-    }
-
-    fn budget(&self, part_of_unused: u64) -> Option<usize> {
         let most = self.most_footprint()?;
-        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / part_of_unused;
+        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / CLIENTS.1;
         usize::try_from(bytes.max(LEAST_FOR_CLIENTS)).ok()
     }
 }

@@ -56,7 +56,7 @@ pub(super) struct Runner {
     pub(super) level: u32,
     long: bool,
     /// Most bytes of a long answer.
-    pub(super) long_bytes: usize,
+    long_bytes: usize,
     /// Whether its writes are executed again, as effects.
     pub(super) is_staged: bool,
     /// Whether it reads for this replica alone.

@@ -26,7 +26,7 @@ use crate::watch::Wanted;
 /// Most bytes of the writes of one op. The rest of an op is for its result.
 const MAX_EFFECT_BYTES: usize = MAX_BYTES / 2;
 
-/// The error for writes beyond a script's budget.
+/// The error for writes beyond the clients' budget.
 const MANY_WRITES: &str =
     "OOM the memory limit leaves no room for so many writes at once: nothing was changed";
 
@@ -49,7 +49,7 @@ pub struct Stage {
     long: bool,
     /// The error of the limit that a command has exceeded.
     exceeded: Option<&'static str>,
-    /// What the memory limit leaves for a script, from level 4 on.
+    /// What the memory limit leaves for clients, from level 4 on.
     budget: Option<usize>,
     /// The unit's notice, if the keys that it reads are to be reported with it.
     notice: Vec<u8>,
@@ -85,9 +85,8 @@ impl Kv {
     }
 
     fn stage_of(&self, space: Keyspace, level: u32, seed: u64, long: bool) -> Stage {
-        let [for_replies, budget] = [self.bytes_for_clients(), self.bytes_for_scripts()]
-            .map(|bytes| bytes.filter(|_| level >= level::CHAINS));
-        let mut runner = Runner::new(seed, level, long).within(for_replies);
+        let budget = self.bytes_for_clients().filter(|_| level >= level::CHAINS);
+        let mut runner = Runner::new(seed, level, long).within(budget);
         (runner.is_staged, runner.quota) = (true, self.quota);
         runner.bound_growth(&space);
         Stage {
@@ -275,9 +274,7 @@ impl Stage {
             |ceiling| self.space.changes() != changes && self.space.footprint() > ceiling;
         let exceeded = match done {
             Err(Failure::NoRoom) => Some(BEYOND_CEILING),
-            Err(Failure::TooLong) if self.runner.long_bytes < MAX_BYTES => {
-                Some(runner::BEYOND_LIMIT)
-            }
+            Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
             _ if done.is_err() || is_slow || written > MAX_EFFECT_BYTES => Some(Stage::TOO_LARGE),
             // The op and the log copy them.
             _ if written > budget / 2 => Some(MANY_WRITES),
@@ -292,15 +289,6 @@ impl Stage {
             self.runner.answers = Answer::Error(error).append_to(Vec::new());
         }
         &self.runner.answers
-    }
-
-    /// The same with the items in a vector. A long answer isn't copied, since both would have to fit into memory.
-    pub fn call_owned(&mut self, words: &[&[u8]]) -> Vec<u8> {
-        const COPIED_BYTES: usize = 64 << 10;
-        if self.call(words).len() > COPIED_BYTES {
-            return std::mem::take(&mut self.runner.answers);
-        }
-        self.runner.answers.clone()
     }
 
     /// Whether the replies of a [stage for reads](Kv::stage_for_reads) hold without an op in the log.
@@ -384,9 +372,9 @@ impl Stage {
         self.exceeded.unwrap_or(Stage::TOO_LARGE)
     }
 
-    /// The bytes that the memory limit leaves for a script's values, from level 4 on.
+    /// As [`Kv::bytes_for_clients`], from level 4 on.
     #[must_use]
-    pub fn bytes_for_scripts(&self) -> Option<usize> {
+    pub fn bytes_for_clients(&self) -> Option<usize> {
         self.budget
     }
 
