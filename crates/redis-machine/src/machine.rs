@@ -548,11 +548,11 @@ impl CoreMachine for Machine {
         let (store, spools) = (self.store(), self.0.spools.borrow());
         let is_large = |most| store.footprint() > most / SPOOLS_FROM;
         let most = store.most_footprint().filter(|most| is_large(*most));
-        // The state that comes may be as large as the limit allows.
+        // The state that comes may be as large as the limit allows. A stream's bytes can be many times its memory.
         let file = spools
             .as_ref()
             .zip(most)
-            .and_then(|(spools, most)| spools.open(most));
+            .and_then(|(spools, most)| spools.open(most.max(store.used_bytes())));
         file.map_or_else(Kv::default, Kv::spooling)
     }
 

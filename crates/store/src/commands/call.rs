@@ -259,7 +259,7 @@ impl<'a> Call<'a> {
     pub(crate) fn headroom(&self, space: &Keyspace) -> u64 {
         match Quota::ceiling(self.quota, self.level) {
             ceiling if ceiling == u64::MAX || space.selected() == INTERNAL => u64::MAX,
-            ceiling => ceiling.saturating_sub(space.footprint()),
+            ceiling => ceiling.saturating_sub(space.footprint_at_most()),
         }
     }
 

@@ -60,6 +60,11 @@ pub(crate) struct Keyspace {
     pub(crate) counts_packed: bool,
     /// The measurements in the internal database, which correct the estimate from level 6 on.
     pub(crate) measured: Option<Measured>,
+    /// The most by which the estimate has been below that of the primary's last measurement, at the end of an op. `None`
+    /// before the first measurement.
+    pub(crate) fallen: Option<u64>,
+    /// The same at the end of the present op's commands. It is no state, since a script's effects have other commands.
+    fallen_in_op: u64,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
     slots: Slots,
@@ -228,7 +233,35 @@ impl Keyspace {
         (self.measured.as_ref()).map_or(estimate, |measured| measured.corrected(estimate))
     }
 
-    /// The same from the content alone.
+    /// The most that they may be until the next measurement. The ceiling applies to this.
+    pub(crate) fn footprint_at_most(&self) -> u64 {
+        let (estimate, fallen) = (self.estimated(), self.deepest_fall());
+        (self.measured.as_ref()).map_or(estimate, |measured| measured.at_most(estimate, fallen))
+    }
+
+    #[inline]
+    pub(crate) fn deepest_fall(&self) -> u64 {
+        self.fallen.unwrap_or(0).max(self.fallen_in_op)
+    }
+
+    #[inline]
+    fn present_fall(&self) -> Option<u64> {
+        Some(self.measured.as_ref()?.fall_to(|| self.estimated()))
+    }
+
+    /// A command has ended, and may have removed data.
+    #[inline]
+    pub(crate) fn note_fall(&mut self) {
+        self.fallen_in_op = self.fallen_in_op.max(self.present_fall().unwrap_or(0));
+    }
+
+    /// The same for an op.
+    pub(crate) fn keep_fall(&mut self) {
+        self.fallen = self.fallen.max(self.present_fall());
+        self.fallen_in_op = 0;
+    }
+
+    /// The footprint from the content alone.
     pub(crate) fn estimated(&self) -> u64 {
         let public = self.databases().filter(|(db, _)| *db != INTERNAL);
         public

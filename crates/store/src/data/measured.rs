@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Record {
     Primary {
         correction: i64,
+        /// The estimate in the state that was measured.
+        estimate: u64,
         /// The other voters that respond, as a bit for each index. Only their surpluses stay.
         backups: u16,
     },
@@ -25,8 +27,9 @@ pub(crate) enum Record {
 /// The result of all records so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Measured {
-    /// The primary's correction.
+    /// The primary's correction, and the estimate for which it was measured.
     correction: i64,
+    estimate: u64,
     /// The bytes that each backup has beyond the primary's. A late record would hold an absolute number up, and
     /// refuse writes for which there is room.
     surpluses: [u64; MAX_REPLICAS],
@@ -46,13 +49,37 @@ impl Measured {
         estimate.saturating_add_signed(self.total)
     }
 
+    /// By how much this estimate is below the one that was measured. That matters only if the estimate was too high.
+    #[inline]
+    pub(crate) fn fall_to(&self, estimate: impl FnOnce() -> u64) -> u64 {
+        if self.correction < 0 {
+            self.estimate.saturating_sub(estimate())
+        } else {
+            0
+        }
+    }
+
+    /// The most bytes that the largest replica may have, when the estimate had `fallen` by so many in between. The data
+    /// that were removed may be just those that it overrated, and then they have freed no room for others.
+    #[inline]
+    pub(crate) fn at_most(&self, estimate: u64, fallen: u64) -> u64 {
+        (estimate + self.doubt(fallen)).saturating_add_signed(self.total)
+    }
+
+    /// The part of the correction that may have gone with those data.
+    pub(crate) fn doubt(&self, fallen: u64) -> u64 {
+        fallen.min(excess(0, self.correction))
+    }
+
     /// Takes a record. All replicas may report the same growth, in any order, and it must count once.
     pub(crate) fn take(&mut self, record: Record) {
         match record {
             Record::Primary {
                 correction,
+                estimate,
                 backups,
             } => {
+                self.estimate = estimate;
                 let growth = excess(correction, self.correction);
                 for (index, surplus) in self.surpluses.iter_mut().enumerate() {
                     let stays = backups >> index & 1 == 1;
@@ -105,6 +132,7 @@ mod tests {
     fn primary(correction: i64) -> Record {
         Record::Primary {
             correction,
+            estimate: 1000,
             backups: BACKUPS,
         }
     }
@@ -137,6 +165,7 @@ mod tests {
         assert!(!measured.needs_primary(10, BACKUPS, 10) && measured.needs_primary(0, 0b010, 10));
         measured.take(Record::Primary {
             correction: 0,
+            estimate: 1000,
             backups: 0b010,
         });
         assert_eq!(measured.corrected(1000), 1000);

@@ -92,6 +92,7 @@ impl StateMachine for Kv {
             // Only now, so that a script's effects meet the state on which it ran.
             self.space.sweep_for_added();
         }
+        self.space.keep_fall();
         self.end_op();
         result
     }

@@ -52,14 +52,19 @@ impl Kv {
             return None;
         }
         let allocated = self.allocated_bytes();
-        let correction = allocated.wrapping_sub(self.space.estimated()).cast_signed();
+        let estimate = self.space.estimated();
+        let correction = allocated.wrapping_sub(estimate).cast_signed();
         let least = LEAST_TOLERANCE.min(limit.unwrap_or(u64::MAX) / TOLERANCE);
         let tolerance = least.max(allocated / TOLERANCE);
         let record = match voter {
             Voter::Primary { backups } => {
-                let is_off = |known: &Measured| known.needs_primary(correction, backups, tolerance);
+                let is_off = |known: &Measured| {
+                    known.needs_primary(correction, backups, tolerance)
+                        || known.doubt(self.space.fallen.unwrap_or(0)) > 4 * tolerance
+                };
                 measured.is_none_or(is_off).then_some(Record::Primary {
                     correction,
+                    estimate,
                     backups,
                 })
             }
@@ -77,6 +82,9 @@ impl Kv {
         let measured = self.space.measured.get_or_insert_default();
         measured.take(record);
         let bytes = put(measured, Vec::new());
+        if matches!(record, Record::Primary { .. }) {
+            self.space.fallen = Some(0);
+        }
         (self.space).within(INTERNAL, |space| space.put_string(KEY, &bytes, 0));
         if is_first {
             // Measured data get a larger share of the memory limit.

@@ -106,6 +106,12 @@ impl Quota {
     /// Whether writes that may grow the store are refused.
     #[inline]
     pub(crate) fn is_reached(self, space: &Keyspace) -> bool {
+        // Below the limit only a large fall of the estimate can hide data beyond the ceiling.
+        if space.deepest_fall() > CEILING.1
+            && space.footprint_at_most() > Quota::ceiling(Some(self), crate::level::MEASURED)
+        {
+            return true;
+        }
         let [bytes, footprint] = self.excesses(space);
         if self.is_disk_full || bytes.max(footprint).is_none() {
             return self.is_disk_full;

@@ -6,6 +6,7 @@
 //! record:  length of the rest (4) | the rest
 //! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
 //!          | number of changes when level 3 was reached (8), from then on | flags (8), if any is set
+//!          | the estimate's fall since the last measurement (8), if that flag is set
 //! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -45,9 +46,11 @@ const HASH_WITH_DEADLINES: u8 = 6;
 /// The type of a string that is held in chunks.
 const CHUNKED: u8 = 7;
 
-/// The flags: the group is in a cluster, and it counts the footprint of level 5.
+/// The flags: the group is in a cluster, it counts the footprint of level 5, and it measures its memory. A release refuses
+/// a flag that it doesn't know.
 const IN_CLUSTER: u64 = 1;
 const COUNTS_PACKED: u64 = 2;
+const MEASURED: u64 = 4;
 
 /// The start of a deadline's record. No field is as long as this.
 const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
@@ -170,12 +173,14 @@ impl Kv {
     fn clocks_record(&self) -> Vec<u8> {
         let (_, changes, Clocks { wall, elapsed, .. }) = self.space.state();
         let flags = u64::from(self.space.is_by_slots()) * IN_CLUSTER
-            + u64::from(self.space.counts_packed) * COUNTS_PACKED;
+            + u64::from(self.space.counts_packed) * COUNTS_PACKED
+            + u64::from(self.space.fallen.is_some()) * MEASURED;
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
             .chain(self.space.bulk.0)
-            .chain((flags != 0).then_some(flags));
+            .chain((flags != 0).then_some(flags))
+            .chain(self.space.fallen);
         numbers.flat_map(u64::to_le_bytes).collect()
     }
 
@@ -221,11 +226,18 @@ impl Kv {
             };
             self.space.set_clocks(changes, clocks);
             self.space.bulk = BulkAfter(bulk);
-            let known =
-                number(rest).filter(|(flags, _)| (1..=IN_CLUSTER | COUNTS_PACKED).contains(flags));
+            let known = number(rest)
+                .filter(|(flags, _)| (1..=IN_CLUSTER | COUNTS_PACKED | MEASURED).contains(flags));
             let (flags, rest) = known.unwrap_or((0, rest));
             self.space.order_by_slots(flags & IN_CLUSTER != 0);
             self.space.counts_packed = flags & COUNTS_PACKED != 0;
+            let (fallen, rest) = match flags & MEASURED {
+                0 => (None, rest),
+                _ => number(rest)
+                    .map(|(fallen, rest)| (Some(fallen), rest))
+                    .ok_or("the clocks are cut off")?,
+            };
+            self.space.fallen = fallen;
             return match rest {
                 [] if !self.is_untouched() => Ok(None),
                 _ => Err("these are no clocks"),

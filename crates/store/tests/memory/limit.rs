@@ -228,3 +228,38 @@ fn the_first_refusal_comes_when_the_data_really_fill_their_share() {
     assert!(share >= (1 << 30) / 10 * 8);
     (0..electrode_testkit::cases(80)).for_each(run);
 }
+
+#[test]
+fn deleting_data_that_the_estimate_overrates_frees_only_their_real_room() {
+    let _alone = ALONE.lock();
+    let shape = |length| Shape {
+        name: 0,
+        kind: KINDS[0],
+        key_length: 8,
+        count: usize::MAX,
+        lengths: [length; 2],
+    };
+    for restarts in [false, true] {
+        let mut store = Store::new();
+        // The estimate counts this name for each entry, and the stream holds it once for many.
+        let add = format!("xadd K N-1 {} 1", "name".repeat(250));
+        for first in (0..60_000).step_by(10) {
+            assert!(store.run(&shape(1), &add, first..first + 10));
+        }
+        store.rest(&shape(1));
+        // From here on the next measurement never arrives.
+        store.in_flight.resize(1000, None);
+        store.run(&shape(1), "del K", 0..1);
+        if restarts {
+            store.restart();
+        }
+        let stored = (0..500).take_while(|at| store.run(&shape(100_000), "set KN E", *at..at + 1));
+        assert!(stored.count() > 30);
+        let ceiling = settings::footprint_within(LIMIT) + (20 << 20);
+        assert!(
+            store.kv.allocated_bytes() < ceiling * 5 / 4,
+            "{}",
+            store.kv.allocated_bytes()
+        );
+    }
+}

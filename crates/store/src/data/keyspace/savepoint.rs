@@ -9,6 +9,7 @@ pub(crate) struct Savepoint {
     changes: u64,
     clocks: Clocks,
     added: Added,
+    fallen_in_op: u64,
     is_following: bool,
     slots: Slots,
     events: Events,
@@ -27,6 +28,8 @@ impl Keyspace {
             counts_groups: _,
             counts_packed: _,
             measured: _,
+            fallen: _,
+            fallen_in_op,
             added,
             is_following,
             slots,
@@ -40,6 +43,7 @@ impl Keyspace {
             changes: *changes,
             clocks: *clocks,
             added: *added,
+            fallen_in_op: *fallen_in_op,
             is_following: *is_following,
             slots: slots.clone(),
             events: events.clone(),
@@ -57,6 +61,7 @@ impl Keyspace {
         self.databases.roll_back(self.bulk);
         self.recent.roll_back(before.changes);
         self.select(before.selected);
+        self.fallen_in_op = before.fallen_in_op;
         (self.changes, self.clocks, self.added) = (before.changes, before.clocks, before.added);
         (self.is_following, self.slots, self.events) =
             (before.is_following, before.slots, before.events);

@@ -106,7 +106,7 @@ impl Runner {
     /// Stops the next unit, or what a stage runs, when it raises the data beyond the ceiling.
     pub(super) fn bound_growth(&mut self, space: &Keyspace) {
         let ceiling = Some(Quota::ceiling(self.quota, self.level)).filter(|it| *it != u64::MAX);
-        self.ceiling = ceiling.map(|it| it.max(space.footprint()));
+        self.ceiling = ceiling.map(|it| it.max(space.footprint_at_most()));
     }
 
     /// Begins commands whose answers belong together. Atomic ones also share their limits.
@@ -167,7 +167,7 @@ impl Runner {
                 stopwatch.end(&words, self.long || may_be_slow);
             }
             match done {
-                Ok(()) if ceiling.is_some_and(|it| space.look().footprint() > it) => {
+                Ok(()) if ceiling.is_some_and(|it| space.look().footprint_at_most() > it) => {
                     return Outcome::Refused(BEYOND_CEILING);
                 }
                 Ok(()) => commands += 1,
@@ -232,6 +232,9 @@ impl Runner {
         if call.sizing == Sizing::Needed {
             call.answers.truncate(length);
             (call, done) = self.run_measured(space, words, quota, (steps, bytes), call.answers);
+        }
+        if let Access::Write(space) = space {
+            space.note_fall();
         }
         // An odd step visits every number.
         self.seed = self.seed.wrapping_add(0x2545_f491_4f6c_dd1d);

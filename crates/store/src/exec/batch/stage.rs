@@ -271,7 +271,7 @@ impl Stage {
         let is_slow = !self.long && self.runner.steps > 2 * MAX_STEPS;
         let (budget, written) = (self.budget.unwrap_or(usize::MAX), self.effects.len());
         let has_grown =
-            |ceiling| self.space.changes() != changes && self.space.footprint() > ceiling;
+            |ceiling| self.space.changes() != changes && self.space.footprint_at_most() > ceiling;
         let exceeded = match done {
             Err(Failure::NoRoom) => Some(BEYOND_CEILING),
             Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
@@ -346,6 +346,7 @@ impl Stage {
         if self.level >= level::SETTINGS {
             kv.space.sweep_for_added();
         }
+        kv.space.keep_fall();
         kv
     }
 
