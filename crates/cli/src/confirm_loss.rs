@@ -20,8 +20,8 @@ use crate::member::{config_and_keys, exit_code, known_addresses};
     subcommand,
     name = "confirm-loss",
     note = "With --durability adaptive, a power cut of all machines at once may cost the last writes. The group serves again by \
-            itself, but `electrode status` and an alert report the loss until you run this. It changes no data.\n\n\
-            If a voter doesn't return after such a power cut, the others wait for it. With --without they go on, and give up \
+            itself, but `electrode status` and an alert report the loss until you run this. It changes no data.",
+    note = "If a voter doesn't return after such a power cut, the others wait for it. With --without they go on, and give up \
             the writes that no majority had synced. That loss is reported too, until you run this again without --without.",
     error_code(1, "the confirmation was refused or timed out"),
     error_code(2, "the command line, the configuration or the key is wrong"),
