@@ -7,6 +7,7 @@
 //! would look like gaps.
 
 pub(crate) mod adaptive;
+mod declined;
 mod divergence;
 mod durability;
 mod epochs;
@@ -31,10 +32,7 @@ use alloc::vec::Vec;
 use crate::any_machine::AnyMachine;
 use crate::config::{Config, Durability, Start};
 use crate::effect::{Effect, FastPathEvent, Input, Note, Promise};
-use crate::epoch::Epoch;
-use crate::ids::{
-    ClientId, Digest, GroupId, Nonce, OpNumber, ReplicaId, RequestNumber, Time, Token, View,
-};
+use crate::ids::{ClientId, Digest, Nonce, OpNumber, ReplicaId, RequestNumber, Time, Token, View};
 use crate::members::Members;
 use crate::message::{Bootstrap, Hello, HelloOk, Message};
 use crate::pieces::Pieces;
@@ -42,38 +40,37 @@ use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::status::{Role, Snapshot, Status};
 
+use declined::Declined;
 use divergence::Integrity;
 use durability::Disk;
 pub use durability::stored;
 use durability::stored::StoredCheckpoint;
+use epochs::membership::Membership;
 use fast_path::Fast;
 pub use fast_path::delegation;
 use leadership::Leadership;
 use log::Log;
-use normal::early::Early;
+use normal::backup::Backup;
+use normal::execution::Execution;
 use normal::log_clock::LogClock;
 use normal::op_time::OpTime;
 use normal::requests::{Asker, Primary};
 use output::Output;
 use peer::Peer;
-use reads::backup_reads::BackupReads;
 pub use reads::backup_reads::ReadCounts;
 use reads::binding::Binding;
 pub use reads::conflicts::Conflicts;
 pub use reads::holder::Leased;
-use sessions::client_table::ClientTable;
-use sessions::registrations::Registrations;
+use sessions::Sessions;
 use start::Startup;
 pub use start::saved;
 pub use state_transfer::arriving::Arriving;
 use state_transfer::checkpoint::Checkpoint;
 use state_transfer::fetcher::Fetcher;
 use state_transfer::kept::Checkpoints;
-use state_transfer::lag::Lag;
-use state_transfer::reader::Readers;
+use state_transfer::retention::Retention;
 use view_change::ViewChange;
 pub use view_change::sent_away;
-use view_change::sent_away::SentAway;
 
 /// No group ever reaches views above this. Messages that name one are ignored, so that no
 /// arithmetic on views can overflow.
@@ -86,15 +83,7 @@ const TICK_PERIOD: u64 = 1_000_000_000;
 #[derive(Clone, Debug, Hash)]
 pub struct Replica<'m> {
     config: Config,
-    /// The present epoch, and its members as this replica sees them.
-    epoch: Arc<Epoch>,
-    members: Members,
-    /// The next epoch, when the change that begins it was executed.
-    successor: Option<Arc<Epoch>>,
-    /// The driver's address of each replica, by index, if any differs from the epoch's.
-    addresses: Option<Arc<[alloc::string::String]>>,
-    /// A later epoch of its group, of which a replica without other members has heard.
-    later_epoch: Option<u32>,
+    membership: Membership,
     machine: AnyMachine<'m>,
     out: Output,
     /// The latest time that an input brought.
@@ -104,7 +93,6 @@ pub struct Replica<'m> {
     clock: LogClock,
     /// Entropy, mixed anew by each tick.
     random: SplitMix64,
-    group: GroupId,
     status: Status,
     /// The view whose log this is, or the one that this replica votes for.
     view: View,
@@ -119,32 +107,18 @@ pub struct Replica<'m> {
     disk: Disk,
     adaptive: adaptive::Adaptive,
     commit: OpNumber,
-    /// The highest commit number heard of in this view; at most `commit` until the log reaches it.
-    learned_commit: OpNumber,
-    /// The state machine isn't ready for the next committed op (rule 38).
-    paused: bool,
-    /// The last op that this backup has got in bulk: by state transfer, or as it joined the view.
-    fetched_to: OpNumber,
-    table: ClientTable,
-    registrations: Registrations,
+    execution: Execution,
+    sessions: Sessions,
     checkpoints: Checkpoints,
-    aging: state_transfer::retention::Aging,
-    readers: Readers,
+    retention: Retention,
     peers: Vec<Peer>,
     primary: Primary,
-    reads: BackupReads,
+    backup: Backup,
     binding: Binding,
-    /// Whether its process is about to end.
-    is_stopping: bool,
-    /// Whether it asks for no receipts, in any view that it leads.
-    declines_receipts: bool,
-    /// Clients that were told to ask elsewhere.
-    sent_away: SentAway,
-    early: Early,
+    declined: Declined,
     view_change: ViewChange,
     leadership: Leadership,
     fetcher: Fetcher,
-    lag: Lag,
     integrity: Integrity,
     startup: Startup,
     fast: Fast,
@@ -181,18 +155,13 @@ impl<'m> Replica<'m> {
         );
         let promise = remembered(start, config.durability);
         let mut replica = Replica {
-            epoch: Arc::clone(&config.epoch),
-            members,
-            successor: None,
-            addresses: None,
-            later_epoch: None,
+            membership: Membership::new(promise.group, Arc::clone(&config.epoch), config.own),
             machine,
             out: Output::default(),
             now,
             op_time: OpTime::default(),
             clock: LogClock::default(),
             random: SplitMix64(entropy.0),
-            group: promise.group,
             status: Status::Starting,
             view: View(0),
             promised: promise.view,
@@ -201,26 +170,18 @@ impl<'m> Replica<'m> {
             disk: Disk::default(),
             adaptive: Default::default(),
             commit: OpNumber(0),
-            learned_commit: OpNumber(0),
-            paused: false,
-            fetched_to: OpNumber(0),
-            table: ClientTable::default(),
-            registrations: Registrations::default(),
+            execution: Execution::default(),
+            sessions: Sessions::default(),
             checkpoints: Checkpoints::default(),
-            aging: state_transfer::retention::Aging::default(),
-            readers: Readers::default(),
+            retention: Retention::default(),
             peers: members.each(Peer::default()),
             primary: Primary::default(),
-            reads: BackupReads::default(),
+            backup: Backup::default(),
             binding: Binding::default(),
-            is_stopping: false,
-            declines_receipts: false,
-            sent_away: SentAway::default(),
-            early: Early::default(),
+            declined: Declined::default(),
             view_change: ViewChange::new(members),
             leadership: Leadership::default(),
             fetcher: Fetcher::default(),
-            lag: Lag::default(),
             integrity: Integrity::default(),
             startup: Startup::new(start, members, &config, now),
             fast: Fast::Disarmed,
@@ -257,7 +218,9 @@ impl<'m> Replica<'m> {
         self.take(input);
         self.index_conflicts();
         let timing = &self.config.timing;
-        self.registrations.sample(self.now, self.commit, timing);
+        self.sessions
+            .registrations
+            .sample(self.now, self.commit, timing);
         assert!(
             waited || !self.fast.waits() || self.out.ends_with_an_order(),
             "nothing follows a fence or a claim"
@@ -313,7 +276,7 @@ impl<'m> Replica<'m> {
     #[must_use]
     pub fn summary(&self) -> Snapshot {
         Snapshot {
-            group: self.group,
+            group: self.membership.group,
             status: self.status,
             no_quorum: self.has_no_quorum(),
             role: if self.is_primary() {
@@ -334,9 +297,9 @@ impl<'m> Replica<'m> {
             checkpoint: self.checkpoints.last_due(),
             log_entries: self.log.entries(),
             log_bytes: self.log.bytes(),
-            sessions: self.table.len(),
-            reply_bytes: self.table.reply_bytes(),
-            refused: self.registrations.refused,
+            sessions: self.sessions.table.len(),
+            reply_bytes: self.sessions.table.reply_bytes(),
+            refused: self.sessions.registrations.refused,
             armed: self.fast.armed(),
             resigned: self.primary.resigned.is_some(),
             disk_hangs: self.disk.hangs,
@@ -387,7 +350,7 @@ impl<'m> Replica<'m> {
     /// has expired.
     #[must_use]
     pub fn session(&self, client: ClientId) -> Option<RequestNumber> {
-        self.table.highest(client)
+        self.sessions.table.highest(client)
     }
 
     /// The latest checkpoint, if it is still kept: while a peer fetches it, and otherwise until the next
@@ -457,16 +420,16 @@ impl<'m> Replica<'m> {
         if let Message::NewEpoch(message) = message {
             // A new replica's configuration may list none of the group's present members.
             let new = self.status == Status::Starting;
-            if new || self.members.is_other(from) || self.members.is_former(from) {
+            if new || self.members().is_other(from) || self.members().is_former(from) {
                 self.on_new_epoch(from, message);
             }
             return;
         }
-        if !self.members.is_other(from) {
+        if !self.members().is_other(from) {
             return self.tell_former(from);
         }
         if let Some(view) = message.view() {
-            let (theirs, ours) = (view.epoch(), self.epoch.number);
+            let (theirs, ours) = (view.epoch(), self.epoch().number);
             if view.0 > VIEW_LIMIT {
                 return;
             }
@@ -568,7 +531,7 @@ impl<'m> Replica<'m> {
         self.tick_transfer();
         self.release_checkpoints();
         self.trim_old();
-        self.forget_silent_reader();
+        self.checkpoints.exported.expire(self.now);
     }
 
     /// The primary sends queued requests. A backup does its work that must not happen between two
@@ -647,9 +610,9 @@ impl<'m> Replica<'m> {
         // This log is the view's, so no older state has to be fetched any more.
         self.fetcher.end();
         self.peers.iter_mut().for_each(Peer::enter_view);
-        self.lag.enter_view();
+        self.backup.lag.enter_view();
         self.renew_contact();
-        self.view_change.end(self.members, self.now);
+        self.view_change.end(self.members(), self.now);
         self.heard_primary();
         self.write_entered();
         self.note_entered("normal");
@@ -658,7 +621,7 @@ impl<'m> Replica<'m> {
 
     fn note_entered(&mut self, status: &'static str) {
         let view = self.promised;
-        let primary = self.members.leads(view);
+        let primary = self.members().leads(view);
         self.out.note(Note::Entered {
             status,
             view,
@@ -676,24 +639,24 @@ impl<'m> Replica<'m> {
         }
         self.disk_caught_up();
         self.out.persist(Promise {
-            group: self.group,
+            group: self.membership.group,
             view,
         });
     }
 
     /// Whether this replica is the primary of its view; it acts as one only when normal.
     fn is_primary(&self) -> bool {
-        self.members.leads(self.view)
+        self.members().leads(self.view)
     }
 
     /// Whether `from` is the primary of `view`.
     fn leads(&self, from: ReplicaId, view: View) -> bool {
-        self.members.primary(view) == from
+        self.members().primary(view) == from
     }
 
     /// How many others make a quorum together with this replica.
     fn support(&self) -> usize {
-        self.members.support()
+        self.members().support()
     }
 
     /// A random number for jitter and nonces, not for secrets.
@@ -741,7 +704,7 @@ impl<'m> Replica<'m> {
             Status::ViewChange => Some(self.view_change_reason()),
             Status::Removed => Some(alloc::format!(
                 "removed by epoch {}; notifying the others until they work without it",
-                self.epoch.number
+                self.epoch().number
             )),
         }
     }
@@ -792,8 +755,14 @@ impl<'m> Replica<'m> {
             "a group of one committed what its disk hasn't"
         );
         assert!(self.primary.within(limits), "a queue is beyond its limit");
-        assert!(self.early.is_within(limits), "too many early Prepares");
-        assert!(self.table.len() <= limits.sessions, "too many sessions");
+        assert!(
+            self.backup.early.is_within(limits),
+            "too many early Prepares"
+        );
+        assert!(
+            self.sessions.table.len() <= limits.sessions,
+            "too many sessions"
+        );
         let executed = commit.0 - self.log.base().0;
         assert!(
             executed <= limits.executed_ops(),

@@ -88,7 +88,7 @@ impl Replica<'_> {
 
     /// As primary this replica commits only by disks, since its copy of the tail wouldn't outlive its process.
     pub fn decline_receipts(&mut self) {
-        self.declines_receipts = true;
+        self.declined.decline_receipts();
     }
 
     /// The last committed op that a quorum has on disk, at the primary.
@@ -121,7 +121,7 @@ impl Replica<'_> {
         let mut held = [OpNumber(0); MAX_REPLICAS];
         // Inherited ops may need the disks.
         if self.counts_receipts() && synced >= self.primary.inherited {
-            for voter in self.members.voters() {
+            for voter in self.members().voters() {
                 held[voter.index()] = self.peers[voter.index()].holds();
             }
             held.sort_unstable_by(|a, b| b.cmp(a));
@@ -188,7 +188,7 @@ impl Replica<'_> {
         self.bind(last_op);
         let sign = self.echo(view);
         (self.out).send(
-            self.members.primary(view),
+            self.members().primary(view),
             PrepareHeld(PrepareOk {
                 view,
                 op,
@@ -244,11 +244,11 @@ impl Replica<'_> {
                 && self.replicates_to(*voter)
                 && self.follows(*voter, RENEWALS * self.renewal_ns())
         };
-        self.members.voters().filter(keeps_up).count() >= self.members.quorum()
+        self.members().voters().filter(keeps_up).count() >= self.members().quorum()
             && self
                 .others()
                 .all(|other| self.peers[other.index()].knows(Feature::Receipts) != Some(false))
-            && self.epoch.level() >= self.machine.adaptive_from_level()
+            && self.epoch().level() >= self.machine.adaptive_from_level()
     }
 
     fn knows_receipts(&self, other: ReplicaId) -> bool {
@@ -257,7 +257,7 @@ impl Replica<'_> {
 
     /// What keeps this primary from asking for receipts, besides its policy.
     fn obstacle_to_receipts(&self) -> Option<&'static str> {
-        if self.declines_receipts {
+        if !self.declined.asks_for_receipts() {
             Some("the primary's shared memory doesn't outlive its process")
         } else if self.primary.turns_away() {
             Some("the primary has stepped down")
@@ -295,7 +295,7 @@ impl Replica<'_> {
         }
         self.primary.policy.renew_at = self.now.plus(self.renewal_ns());
         self.ask_for(syncing);
-        for voter in self.members.voters() {
+        for voter in self.members().voters() {
             if self.knows_receipts(voter) && !self.silent() {
                 let received = self.peers[voter.index()].received;
                 self.out.send(
@@ -315,7 +315,7 @@ impl Replica<'_> {
         if self.config.is_adaptive() && self.is_in_office() {
             self.announce_policy();
         }
-        let is_unfit = self.disk.hangs || self.disk.is_unverified || self.is_stopping;
+        let is_unfit = self.disk.hangs || self.disk.is_unverified || self.declined.is_stopping();
         (self.adaptive.asked).take_if(|(_, until)| is_unfit || *until <= self.now);
         let is_due = self
             .adaptive
@@ -345,8 +345,11 @@ impl Replica<'_> {
                 if self.status == Status::Normal && self.may_replace_copy() =>
             {
                 if self.is_primary() {
-                    self.out
-                        .copy_tail(TailWrite::Begin(self.group, self.view, self.disk.written));
+                    self.out.copy_tail(TailWrite::Begin(
+                        self.membership.group,
+                        self.view,
+                        self.disk.written,
+                    ));
                 }
                 self.adaptive.flag = DirtyFlag::Set(self.disk.written);
                 self.out.write(Write::Dirty(Some(self.view)));
@@ -395,9 +398,11 @@ impl Replica<'_> {
     /// The reply to a [`SyncRequest`] that is committed.
     pub(super) fn sync_reply(&self, SyncRequest(token): SyncRequest) -> Reply {
         let is_in_memory = |voter: ReplicaId| self.peers[voter.index()].is_in_memory();
-        let reply = if !self.on_disk() || self.members.voters().any(is_in_memory) {
+        let reply = if !self.on_disk() || self.members().voters().any(is_in_memory) {
             SyncReply::NoDisk
-        } else if token != Token(self.latest_loss().0) && self.table.by_token(token).is_none() {
+        } else if token != Token(self.latest_loss().0)
+            && self.sessions.table.by_token(token).is_none()
+        {
             SyncReply::NoSession
         } else {
             SyncReply::Synced

@@ -156,12 +156,11 @@ impl<'m> Replica<'m> {
             ));
             return replica;
         }
-        replica.successor = successor.map(|(next, incarnations)| {
-            Arc::new(Epoch {
-                incarnations,
-                ..next
-            })
+        let next = successor.map(|(next, incarnations)| Epoch {
+            incarnations,
+            ..next
         });
+        replica.membership.restore_next(next);
         // No log on disk has any of it.
         replica.disk.restarted_after(replica.commit);
         (replica.disk.entered, replica.disk.stopped) = (None, true);
@@ -169,7 +168,7 @@ impl<'m> Replica<'m> {
     }
 
     fn load(&mut self, stored: Stored) -> Result<(), RestoreError> {
-        if self.epoch.level() > self.machine.level() {
+        if self.epoch().level() > self.machine.level() {
             // It can't read this state, and ends before it would use it.
             return Ok(());
         }
@@ -242,7 +241,7 @@ impl<'m> Replica<'m> {
             // A snapshot would keep all that the ops overwrite.
             self.checkpoints.clear();
             entries.into_iter().for_each(|entry| self.log.append(entry));
-            self.learned_commit = self.log.op();
+            self.execution.learn(self.log.op());
             self.execute();
             self.log.trim(self.commit);
         })?;
@@ -261,20 +260,20 @@ impl<'m> Replica<'m> {
 
     /// Takes part again, with the state from the disk.
     pub(super) fn resume(&mut self) {
-        if self.disk.is_unverified && !self.members.votes() {
+        if self.disk.is_unverified && !self.members().votes() {
             self.disk.disown_log();
             return self.begin_recovery();
         }
         let view = self.promised;
         let follows =
-            !self.disk.is_unverified && self.last_normal == view && !self.members.leads(view);
+            !self.disk.is_unverified && self.last_normal == view && !self.members().leads(view);
         if !follows && !self.may_vote() {
             // A lease may still rely on the earlier process: as a backup, or as the primary that granted it.
             return self.startup.wait_until(self.binding.until());
         }
         self.disk.resuming = false;
-        self.lag.fall_behind();
-        self.startup.end_recovery(self.members);
+        self.backup.lag.fall_behind();
+        self.startup.end_recovery(self.members());
         if core::mem::take(&mut self.disk.stopped) {
             // In disk mode the log takes the place of the file.
             if self.commit > OpNumber(0) {
@@ -291,13 +290,13 @@ impl<'m> Replica<'m> {
             // give it those that were committed.
             return self.enter_view_change(view.next());
         }
-        if self.last_normal < view && !self.members.votes() {
+        if self.last_normal < view && !self.members().votes() {
             return self.leave_normal();
         }
         if self.last_normal < view {
             return self.vote(view);
         }
-        if self.members.leads(view) {
+        if self.members().leads(view) {
             // This primary may have sent ops that its disk lost, and must not give their numbers to
             // others. So it calls for the next view.
             return self.enter_view_change(view.next());
@@ -395,7 +394,7 @@ impl<'m> Replica<'m> {
         self.disk.written = self.log.op();
         self.disk.durable = self.log.op();
         self.out.write(Write::Enter {
-            group: self.group,
+            group: self.membership.group,
             view: self.view,
             after,
             digest_after: self

@@ -7,6 +7,7 @@
 //! others of it ([`NewEpoch`]).
 
 pub(super) mod addresses;
+pub(super) mod membership;
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -28,13 +29,13 @@ impl Replica<'_> {
     /// The present epoch.
     #[must_use]
     pub fn epoch(&self) -> &Arc<Epoch> {
-        &self.epoch
+        self.membership.epoch()
     }
 
     /// Its members, as this replica sees them.
     #[must_use]
     pub fn members(&self) -> Members {
-        self.members
+        self.membership.members()
     }
 
     /// A question about the members, or an operator's [`Wish`]. The driver has checked that the operator
@@ -42,7 +43,7 @@ impl Replica<'_> {
     pub(super) fn on_group_request(&mut self, asker: Asker, op: &[u8]) {
         let number = asker.request.0;
         if asker.request.is_read() {
-            return self.reply_group(asker, GroupReply::Members(Epoch::clone(&self.epoch)));
+            return self.reply_group(asker, GroupReply::Members(Epoch::clone(self.epoch())));
         }
         let wish = match Wish::decode(op) {
             Some(Wish::Checkpoint { reader, from }) => {
@@ -86,14 +87,14 @@ impl Replica<'_> {
         if !self.is_primary() {
             return self.send_away(asker, Reply::NotPrimary);
         }
-        if number <= u64::from(self.epoch.number) {
+        if number <= u64::from(self.epoch().number) {
             // It was asked again, or another change came first: the list tells which.
-            return self.reply_group(asker, GroupReply::Members(Epoch::clone(&self.epoch)));
+            return self.reply_group(asker, GroupReply::Members(Epoch::clone(self.epoch())));
         }
         if self.primary.turns_away() {
             return self.reply(asker, Reply::Unavailable);
         }
-        let known = self.epoch.number;
+        let known = self.epoch().number;
         if number != u64::from(known) + 1 {
             let why =
                 alloc::format!("the group is in epoch {known}, so the next one isn't {number}");
@@ -107,7 +108,7 @@ impl Replica<'_> {
             _ => None,
         };
         let members = match wish {
-            Some(Wish::Members(members)) => self.epoch.successor(members),
+            Some(Wish::Members(members)) => self.epoch().successor(members),
             Some(Wish::Move { replica, .. }) if self.is_heard(replica) => {
                 let why = alloc::format!("replica {replica} still answers at its old address");
                 return self.reply_group(asker, GroupReply::NotYet(why));
@@ -115,7 +116,7 @@ impl Replica<'_> {
             Some(Wish::Move { address, .. }) if self.answers_at(&address) => {
                 Err(alloc::format!("another replica has the address {address}"))
             }
-            Some(Wish::Move { replica, address }) => self.epoch.with_address(replica, address),
+            Some(Wish::Move { replica, address }) => self.epoch().with_address(replica, address),
             Some(Wish::ConfirmLoss(op)) => return self.confirm_loss(asker, op),
             Some(Wish::HandOver { view, to }) => return self.hand_over_to(asker, view, to),
             _ => Err("this release doesn't know the admin request".into()),
@@ -132,8 +133,8 @@ impl Replica<'_> {
             return self.reply_group(asker, GroupReply::NotYet(why));
         }
         let change = match replaced {
-            Some(replica) => self.epoch.replacement(&members, replica),
-            None => self.epoch.change(&members, self.epoch.level()),
+            Some(replica) => self.epoch().replacement(&members, replica),
+            None => self.epoch().change(&members, self.epoch().level()),
         };
         if !self.primary.has_room(&self.config.limits) {
             return self.reply_busy(asker);
@@ -149,24 +150,24 @@ impl Replica<'_> {
     /// one part in the group.
     fn is_heard(&self, replica: ReplicaId) -> bool {
         let patience = self.config.timing.view_change;
-        let other = self.members.is_other(replica);
-        replica == self.members.own() || other && self.follows(replica, patience)
+        let other = self.members().is_other(replica);
+        replica == self.members().own() || other && self.follows(replica, patience)
     }
 
     /// Whether a member answers at this address. A silent one may have left it to another.
     fn answers_at(&self, address: &str) -> bool {
-        let mut members = self.epoch.members.iter();
+        let mut members = self.epoch().members.iter();
         members.any(|member| member.address == address && self.is_heard(member.replica))
     }
 
     /// An operator wants another primary than that of `view`. The answer comes from the next one, and
     /// its own view shows that it is another.
     fn hand_over_to(&mut self, asker: Asker, view: View, to: Option<ReplicaId>) {
-        if view != self.view || to == Some(self.members.own()) {
-            return self.reply_group(asker, GroupReply::Members(Epoch::clone(&self.epoch)));
+        if view != self.view || to == Some(self.members().own()) {
+            return self.reply_group(asker, GroupReply::Members(Epoch::clone(self.epoch())));
         }
         let possible = match to {
-            Some(to) if !self.members.is_voter(to) => {
+            Some(to) if !self.members().is_voter(to) => {
                 let why = alloc::format!("replica {to} has no vote in this group");
                 return self.reply_group(asker, GroupReply::Refused(why));
             }
@@ -177,7 +178,7 @@ impl Replica<'_> {
             Some(to) => self.is_ready(to),
             None => Ok(()),
         };
-        match possible.and_then(|()| self.can_work(&self.epoch.members)) {
+        match possible.and_then(|()| self.can_work(&self.epoch().members)) {
             Ok(()) => self.on_hand_over(),
             Err(why) => self.reply_group(asker, GroupReply::NotYet(why)),
         }
@@ -193,7 +194,7 @@ impl Replica<'_> {
             match self.is_ready(voter) {
                 Ok(()) => ready += 1,
                 // It has no vote yet, and gets none.
-                Err(why) if !self.members.is_voter(voter) => return Err(why),
+                Err(why) if !self.members().is_voter(voter) => return Err(why),
                 Err(why) => first = first.or(Some(why)),
             }
         }
@@ -207,7 +208,7 @@ impl Replica<'_> {
 
     /// Whether a replica could decide something with others at once.
     pub(super) fn is_ready(&self, replica: ReplicaId) -> Result<(), String> {
-        if replica == self.members.own() {
+        if replica == self.members().own() {
             return Ok(());
         }
         let peer = &self.peers[replica.index()];
@@ -234,7 +235,7 @@ impl Replica<'_> {
         let silent_counts = !kept(Rule::SilentMemberBlocksNoChange);
         let stays = |other: ReplicaId| {
             let listed = |it: &Member| it.replica == other && it.standing != Standing::Former;
-            self.epoch.number == 0 && members.iter().any(listed) && self.is_ready(other).is_ok()
+            self.epoch().number == 0 && members.iter().any(listed) && self.is_ready(other).is_ok()
         };
         let unknown = |other: &ReplicaId| self.peers[other.index()].level().is_none();
         let mut unknown = self.others().filter(unknown);
@@ -264,14 +265,14 @@ impl Replica<'_> {
     /// (rule 29). It waits until all of them follow.
     pub(super) fn weigh_level(&mut self) {
         let own = self.machine.level();
-        let due = own > self.epoch.level() && self.now >= self.primary.level_at;
+        let due = own > self.epoch().level() && self.now >= self.primary.level_at;
         if !due || self.primary.turns_away() {
             return;
         }
         let others = self.others().map(|other| self.peers[other.index()].level());
         let level = others.chain([Some(own)]).min().flatten().unwrap_or(0);
         let changes = self.is_closing() || self.primary.pending.contains_key(&ClientId::GROUP);
-        if changes || !self.epoch.can_rise_to(level) {
+        if changes || !self.epoch().can_rise_to(level) {
             // A replica of an older release may stay for long.
             self.primary.level_at = self.now.plus(self.config.timing.starved);
             // It may have been upgraded since it was heard of last. The answer counts the next time.
@@ -281,10 +282,10 @@ impl Replica<'_> {
         if self.others().any(|other| self.is_ready(other).is_err()) {
             return;
         }
-        let Ok(members) = self.epoch.successor(self.epoch.members.clone()) else {
+        let Ok(members) = self.epoch().successor(self.epoch().members.clone()) else {
             return;
         };
-        let change = self.epoch.change(&members, level);
+        let change = self.epoch().change(&members, level);
         if self.primary.has_room(&self.config.limits) {
             self.enqueue(change);
         }
@@ -295,7 +296,7 @@ impl Replica<'_> {
     #[must_use]
     pub fn level_awaits(&self) -> Vec<ReplicaId> {
         let own = self.machine.level();
-        let is_held_back = self.is_in_office() && own > self.epoch.level();
+        let is_held_back = self.is_in_office() && own > self.epoch().level();
         let is_missing = |other: &ReplicaId| {
             is_held_back
                 && (self.peers[other.index()].level() < Some(own) || self.is_ready(*other).is_err())
@@ -305,7 +306,7 @@ impl Replica<'_> {
 
     /// Whether the group uses operations that this release doesn't know. Then this replica ends.
     pub(super) fn is_outdated(&mut self) -> bool {
-        let (level, own) = (self.epoch.level(), self.machine.level());
+        let (level, own) = (self.epoch().level(), self.machine.level());
         if level > own {
             self.out.unfit(crate::Unfit::Level { level, own });
         }
@@ -315,8 +316,7 @@ impl Replica<'_> {
     /// Whether the log ends with a change that ends this epoch. Nothing may follow it.
     pub(super) fn is_closing(&self) -> bool {
         let last = self.log.entry(self.log.op());
-        let ends = |last: &Entry| last.is_change() && last.request.0 > u64::from(self.epoch.number);
-        (self.successor.is_some() || last.is_some_and(ends)) && kept(Rule::ChangeEndsEpoch)
+        self.membership.ends_with(last) && kept(Rule::ChangeEndsEpoch)
     }
 
     /// Whether a quorum of the next epoch's members has the log's last op, which is the change.
@@ -326,11 +326,11 @@ impl Replica<'_> {
         let next = self
             .log
             .entry(op)
-            .and_then(|last| self.epoch.next(last, op));
+            .and_then(|last| self.epoch().next(last, op));
         let Some(next) = next.filter(|_| kept(Rule::ChangeByBothGroups)) else {
             return true;
         };
-        let own = self.members.own();
+        let own = self.members().own();
         // What a replaced incarnation acknowledged says nothing about its successor.
         let replaced = |voter: ReplicaId| next.incarnation(voter) == next.number;
         let next = Members::of(&next, own);
@@ -345,17 +345,13 @@ impl Replica<'_> {
     /// A change was executed. If it is new here, the next epoch begins when all inputs at hand are
     /// taken.
     pub(super) fn execute_change(&mut self, op: OpNumber, entry: &Entry) -> Reply {
-        let next = self.epoch.next(entry, op);
-        let epoch = next.map_or_else(|| Arc::clone(&self.epoch), Arc::new);
-        if epoch.number > self.epoch.number {
-            self.successor = Some(Arc::clone(&epoch));
-        }
+        let epoch = self.membership.execute(op, entry);
         Reply::Done(GroupReply::Members(Epoch::clone(&epoch)).encode())
     }
 
     /// Goes on to the next epoch if the change that begins it was executed.
     pub(super) fn begin_next_epoch(&mut self) {
-        let Some(epoch) = self.successor.clone() else {
+        let Some(epoch) = self.membership.next().cloned() else {
             return;
         };
         // A primary's lease may rely on this replica. When the primary has gone on itself, it says
@@ -364,7 +360,7 @@ impl Replica<'_> {
             return;
         }
         // The primary stays in office if it can.
-        let next = Members::of(&epoch, self.members.primary(self.view));
+        let next = Members::of(&epoch, self.members().primary(self.view));
         let first = View::first_of(epoch.number);
         let turn = next.turn(first) % next.count();
         let view = View(first.0 + turn as u64);
@@ -385,16 +381,16 @@ impl Replica<'_> {
             self.turn_away();
         }
         self.status = Status::ViewChange;
-        if self.successor.is_some() && self.checkpoints.last_due() == self.commit {
+        if self.membership.next().is_some() && self.checkpoints.last_due() == self.commit {
             // This checkpoint had to wait for the promise of the next epoch.
             self.keep_checkpoint();
             self.write_checkpoint(Write::Checkpoint);
         }
         self.adopt(epoch);
-        if !self.is_member() {
+        if !self.membership.is_member() {
             return self.leave_group();
         }
-        if works || !self.members.votes() {
+        if works || !self.members().votes() {
             self.leave_normal();
             if works {
                 self.fetch_started_view(view);
@@ -410,12 +406,14 @@ impl Replica<'_> {
         for other in self.others() {
             self.past_of(other);
         }
-        let own = self.members.own();
-        self.members = Members::of(&epoch, own);
-        let before = core::mem::replace(&mut self.peers, self.members.each(Peer::default()));
+        let ended = self.membership.begin(Arc::clone(&epoch));
+        let before = core::mem::replace(
+            &mut self.peers,
+            self.membership.members().each(Peer::default()),
+        );
         for member in &epoch.members {
             let index = member.replica.index();
-            if self.epoch.has_stayed(member)
+            if ended.has_stayed(member)
                 && let Some(peer) = before.get(index)
             {
                 self.peers[index] = *peer;
@@ -424,14 +422,7 @@ impl Replica<'_> {
                 (self.peers[index].joined, self.peers[index].unanswered) = (false, None);
             }
         }
-        (self.startup).on_new_members(self.members, &self.config, self.status);
-        self.successor = None;
-        self.epoch = epoch;
-    }
-
-    fn is_member(&self) -> bool {
-        let member = self.epoch.member(self.members.own());
-        member.is_some_and(|member| member.standing != Standing::Former)
+        (self.startup).on_new_members(self.members(), &self.config, self.status);
     }
 
     /// This replica was removed. It may be the only one that knows so: it stays until another one
@@ -452,7 +443,7 @@ impl Replica<'_> {
 
     /// Tells every replica of the epoch that this one is in.
     pub(super) fn tell_all(&mut self) {
-        let all: Vec<ReplicaId> = self.others().chain(self.members.former()).collect();
+        let all: Vec<ReplicaId> = self.others().chain(self.members().former()).collect();
         for to in all {
             self.send_epoch(to);
         }
@@ -467,7 +458,7 @@ impl Replica<'_> {
         }
         let asks = knows.is_none() && !message.epoch.incarnations.is_empty();
         self.out.send(to, message);
-        if asks && self.config.terms.is_some() && self.members.is_other(to) {
+        if asks && self.config.terms.is_some() && self.members().is_other(to) {
             let hello = self.hello();
             self.out.send(to, hello);
         }
@@ -476,22 +467,22 @@ impl Replica<'_> {
     pub(super) fn new_epoch(&self) -> NewEpoch {
         NewEpoch {
             view: self.promised,
-            group: self.group,
+            group: self.membership.group,
             works: self.status == Status::Normal,
-            epoch: Epoch::clone(&self.epoch),
+            epoch: Epoch::clone(self.epoch()),
         }
     }
 
     /// A replica that was removed is told so whatever it says.
     pub(super) fn tell_former(&mut self, from: ReplicaId) {
-        if self.members.is_former(from) {
+        if self.members().is_former(from) {
             self.tell_epoch(from);
         }
     }
 
     /// Tells a replica of this epoch.
     pub(super) fn tell_epoch(&mut self, to: ReplicaId) {
-        if self.epoch.number > 0 && self.may_tell(to) {
+        if self.epoch().number > 0 && self.may_tell(to) {
             self.send_epoch(to);
         }
     }
@@ -525,23 +516,23 @@ impl Replica<'_> {
             works,
             epoch,
         } = message;
-        if epoch.number < self.epoch.number {
+        if epoch.number < self.epoch().number {
             return self.tell_epoch(from);
         }
         if view.epoch() != epoch.number || !epoch.is_possible() && epoch.number > 0 {
             return self.ignore_new_epoch();
         }
-        if epoch.number == self.epoch.number {
+        if epoch.number == self.epoch().number {
             if self.status == Status::Removed && works {
                 self.out.removed(epoch.number);
-            } else if self.status == Status::Normal && self.members.is_former(from) {
+            } else if self.status == Status::Normal && self.members().is_former(from) {
                 self.tell_epoch(from);
             }
             return;
         }
         // A former member may have joined again.
-        self.note_outsider(self.group, epoch.number);
-        if self.later_epoch.is_some() {
+        self.note_outsider(self.membership.group, epoch.number);
+        if self.membership.later_epoch.is_some() {
             return;
         }
         if self.is_superseded_in(&epoch) {
@@ -567,7 +558,7 @@ impl Replica<'_> {
                 }
             }
             Status::Normal | Status::ViewChange | Status::Removed => {
-                if self.members.primary(self.view) == from {
+                if self.members().primary(self.view) == from {
                     // It has left its office for good, so no lease relies on this replica any more.
                     self.view_change.resigned = Some(epoch.after);
                     self.binding.release();
@@ -587,8 +578,8 @@ impl Replica<'_> {
     pub(super) fn learn_epoch(&mut self, epoch: Arc<Epoch>) {
         self.out.members(Arc::clone(&epoch));
         self.adopt(epoch);
-        if !self.is_member() {
-            let number = self.epoch.number;
+        if !self.membership.is_member() {
+            let number = self.epoch().number;
             self.out.removed(number);
         }
     }

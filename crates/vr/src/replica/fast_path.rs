@@ -262,7 +262,7 @@ impl Replica<'_> {
             "the kernel stored what was there"
         );
         let commit = prepare.commit;
-        let primary = self.members.primary(self.view);
+        let primary = self.members().primary(self.view);
         self.peers[primary.index()].heard = self.now;
         self.hear_primary(prepare.view, prepare.sign);
         let last = prepare.last();
@@ -288,7 +288,7 @@ impl Replica<'_> {
     /// The kernel dropped acknowledgements of this backup that no quorum needed. They still are
     /// signs of life and progress.
     pub(super) fn on_heard(&mut self, from: ReplicaId, at: Time, op: OpNumber, sign: LifeSign) {
-        let member = self.members.is_other(from);
+        let member = self.members().is_other(from);
         if !member || !self.fast.armed() || !self.is_primary() {
             return self.ignore_kernel_acks();
         }

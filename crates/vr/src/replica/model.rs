@@ -47,13 +47,13 @@ impl Replica<'_> {
             peer.plainly = Default::default();
         }
         // The clients that it would call have no part in what the group decides.
-        self.sent_away = SentAway::default();
+        self.sessions.sent_away = SentAway::default();
         self.checkpoints.forget_time();
-        self.fetched_to = OpNumber(0);
+        self.execution.on_fetched(OpNumber(0));
         self.disk.quorum_synced = OpNumber(0);
         self.primary.commits = Default::default();
         (self.leadership, self.primary.has_backups) = (Default::default(), true);
-        self.lag = Default::default();
+        self.backup.lag = Default::default();
         (self.primary.pace, self.primary.decided_at) = (None, PRESENT);
         self.primary.window = Default::default();
         self.integrity.forget_time();
@@ -62,7 +62,7 @@ impl Replica<'_> {
         (self.primary.since, self.primary.numbers_since) = (PRESENT, PRESENT);
         (self.primary.sign, self.primary.excused) = (LifeSign(0), false);
         (self.primary.changed, self.primary.announced) = Default::default();
-        self.reads.counts = Default::default();
+        self.backup.reads.counts = Default::default();
         self.primary.lease_until = Time(0);
         if let Some(resigned) = &mut self.primary.resigned {
             resigned.until = patience;
@@ -79,7 +79,7 @@ impl Replica<'_> {
         self.fetcher.forget_time(soon);
         self.startup.forget_time(PRESENT, soon);
         self.binding = Default::default();
-        self.registrations = Registrations::default();
+        self.sessions.registrations = Registrations::default();
         if self.config.is_adaptive() {
             self.forget_sync_times(soon);
         }
@@ -119,8 +119,10 @@ impl Replica<'_> {
     /// before its first input. Sessions that its checkpoint has are there already.
     pub fn begin_with_sessions(&mut self, count: u64) {
         for name in 1..=count {
-            if self.table.by_token(Token(name)).is_none() {
-                self.table.begin(ClientId(name), Token(name), QuotaClass(0));
+            if self.sessions.table.by_token(Token(name)).is_none() {
+                self.sessions
+                    .table
+                    .begin(ClientId(name), Token(name), QuotaClass(0));
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Normal operation (VR Revisited, section 4.1): the primary orders, the backups follow, both
 //! execute in order.
 
+pub(super) mod backup;
 pub(super) mod early;
+pub(super) mod execution;
 pub(crate) mod log_clock;
 pub(super) mod op_time;
 pub(super) mod requests;
@@ -55,7 +57,7 @@ impl Replica<'_> {
         self.primary.heartbeat_at = self.now.plus(self.config.timing.heartbeat);
         self.primary.start_view_at = self.now.plus(self.config.timing.retry);
         self.advance_commit();
-        if !self.members.is_alone() {
+        if !self.members().is_alone() {
             let message = self.start_view();
             self.out.broadcast(message);
         }
@@ -68,7 +70,7 @@ impl Replica<'_> {
         while let Some(bytes) = self.room_in_window()
             && !self.silent()
         {
-            if self.paused {
+            if self.execution.is_paused {
                 return;
             }
             if self.primary.sent_to == self.log.op() {
@@ -106,7 +108,7 @@ impl Replica<'_> {
             if self.support() == 0 {
                 self.advance_commit();
             }
-            if !self.members.is_alone() {
+            if !self.members().is_alone() {
                 // A Prepare puts off the heartbeat only the first time. One that is sent again may
                 // be long, and come in parts of which some are missing.
                 if self.send_prepare(first, entries) && !self.is_behind_data() {
@@ -199,7 +201,7 @@ impl Replica<'_> {
     }
 
     pub(super) fn primary_deadline(&self) -> Option<Time> {
-        if self.members.is_alone() {
+        if self.members().is_alone() {
             return None;
         }
         if let Some(resigned) = self.primary.resigned {
@@ -217,13 +219,13 @@ impl Replica<'_> {
     /// The level of operations with which this op is executed.
     pub(super) fn level_of(&self, op: OpNumber) -> u32 {
         match kept(Rule::LevelByLog) {
-            true => self.epoch.level_at(op),
+            true => self.epoch().level_at(op),
             false => self.machine.level(),
         }
     }
 
     pub(super) fn tick_primary(&mut self) {
-        if self.members.is_alone() {
+        if self.members().is_alone() {
             return;
         }
         if let Some(resigned) = self.primary.resigned {
@@ -247,7 +249,7 @@ impl Replica<'_> {
                 for to in self.others() {
                     if !self.peers[to.index()].joined {
                         // A new replica of release 0.4.0 would take the epoch, and miss its Bootstrap.
-                        if !self.epoch.is_founding() {
+                        if !self.epoch().is_founding() {
                             self.tell_epoch(to);
                         }
                         self.out.send(to, message);
@@ -302,7 +304,7 @@ impl Replica<'_> {
     fn lacks_quorum(&self) -> bool {
         let patience = self.patience().saturating_mul(2);
         let follows = |other: &ReplicaId| self.follows(*other, patience);
-        self.members.voters().filter(follows).count() < self.support() && !self.awaits_disks()
+        self.members().voters().filter(follows).count() < self.support() && !self.awaits_disks()
     }
 
     /// Whether this primary says nothing to its backups.
@@ -316,7 +318,7 @@ impl Replica<'_> {
 
     /// Every replica but this one.
     pub(super) fn others(&self) -> impl Iterator<Item = ReplicaId> + use<> {
-        self.members.others()
+        self.members().others()
     }
 
     pub(super) fn on_prepare_ok(&mut self, from: ReplicaId, answer: PrepareOk) {
@@ -335,7 +337,7 @@ impl Replica<'_> {
         if op <= self.log.op() {
             let peer = &mut self.peers[from.index()];
             // A voter that catches up brings the next decision nearer.
-            if peer.acked < op && op <= self.commit && self.members.is_voter(from) {
+            if peer.acked < op && op <= self.commit && self.membership.members().is_voter(from) {
                 self.primary.decided_at = self.now;
             }
             peer.acked = op.max(peer.acked);
@@ -352,17 +354,18 @@ impl Replica<'_> {
     /// own disk has the op, so no particular disk is waited for. In memory mode, and in a group of
     /// one, it always counts.
     pub(super) fn advance_commit(&mut self) {
-        let counts = |of: &ReplicaId| self.members.is_voter(*of) || !kept(Rule::LearnersHaveNoVote);
+        let counts =
+            |of: &ReplicaId| self.members().is_voter(*of) || !kept(Rule::LearnersHaveNoVote);
         let mut copies = [self.durable(); MAX_REPLICAS];
         let mut count = 1;
-        for other in self.members.others().filter(counts) {
+        for other in self.members().others().filter(counts) {
             copies[count] = self.peers[other.index()].acked;
             count += 1;
         }
         let copies = &mut copies[..count];
         copies.sort_unstable();
         let wanted = if kept(Rule::CommitQuorum) {
-            self.members.quorum()
+            self.members().quorum()
         } else {
             self.support().max(1)
         };
@@ -378,14 +381,14 @@ impl Replica<'_> {
         if decided == self.log.op() && self.is_closing() && !self.next_group_has_change() {
             decided = OpNumber(decided.0 - 1);
         }
-        self.learned_commit = self.learned_commit.max(decided);
+        self.execution.learn(decided);
         self.execute_what_is_ready();
         // Ops behind a pause are decided too, so they are neither sent again nor a reason to resign.
         while self
             .primary
             .flights
             .front()
-            .is_some_and(|flight| flight.last <= self.learned_commit)
+            .is_some_and(|flight| flight.last <= self.execution.decided())
         {
             if let Some(decided) = self.primary.flights.pop_front() {
                 self.primary.decided_at = self.now;
@@ -409,7 +412,7 @@ impl Replica<'_> {
     }
 
     pub(super) fn execute_ops(&mut self, pauses: Pauses) {
-        self.paused = false;
+        self.execution.is_paused = false;
         let limits = &self.config.limits;
         let bounds = Bounds {
             sessions: limits.sessions,
@@ -417,10 +420,10 @@ impl Replica<'_> {
             reply_bytes: limits.reply_bytes,
         };
         let answers = self.status == Status::Normal && self.is_primary();
-        while self.commit < self.learned_commit.min(self.log.op()) {
+        while self.commit < self.execution.limit(self.log.op()) {
             let op = self.commit.next();
             if pauses != Pauses::Never && self.must_pause_at(op, pauses) {
-                self.paused = true;
+                self.execution.is_paused = true;
                 return;
             }
             let entry = self.log.entry(op).expect("the log has what isn't executed");
@@ -437,7 +440,7 @@ impl Replica<'_> {
             let is_urgent = answers && self.machine.classify(&entry.op).is_urgent;
             let asker = answers.then(|| self.asker(entry.client, entry.request));
             let reply = if entry.is_registration() {
-                self.execute_registration(op, &entry.clone(), bounds)
+                (self.sessions).register(op, entry, bounds, self.now, &self.config.timing)
             } else if entry.is_change() {
                 self.execute_change(op, &entry.clone())
             } else if entry.is_fragment() {
@@ -463,7 +466,9 @@ impl Replica<'_> {
                 Reply::NoSession
             } else {
                 let apply = |op: &_| self.machine.apply_shared(&context, op);
-                self.table.execute(op, entry, bounds, answers, apply)
+                self.sessions
+                    .table
+                    .execute(op, entry, bounds, answers, apply)
             };
             self.commit = op;
             self.sample_if_due(before);
@@ -533,29 +538,31 @@ impl Replica<'_> {
     /// Takes the primary's commit number, unless no group can reach it.
     fn note_commit(&mut self, commit: OpNumber) {
         if !kept(Rule::OnlyCommittedExecuted) {
-            self.learned_commit = self.log.op();
+            self.execution.forget_after(self.log.op());
         }
         // This number may be old: messages wait while a checkpoint is fetched.
-        if commit.max(self.learned_commit) <= self.log.op() && !self.has_fetched_backlog() {
-            self.lag.catch_up();
+        if commit.max(self.execution.decided()) <= self.log.op()
+            && !self.execution.has_fetched_backlog(self.commit)
+        {
+            self.backup.lag.catch_up();
         }
         if commit.0 < OpNumber::LIMIT {
-            self.learned_commit = self.learned_commit.max(commit);
+            self.execution.learn(commit);
             let timeout = self.config.timing.starved;
-            (self.lag).observe(self.log.op(), self.learned_commit, self.now, timeout);
+            (self.backup.lag).observe(self.log.op(), self.execution.decided(), self.now, timeout);
         }
     }
 
     /// Keeps a Prepare until the ones before it are here.
     pub(super) fn hold_early(&mut self, held: Held) {
-        let mut early = core::mem::take(&mut self.early);
+        let mut early = core::mem::take(&mut self.backup.early);
         early.hold(held, &self.config.limits, || self.retained_bytes().0);
-        self.early = early;
+        self.backup.early = early;
     }
 
     /// Appends the held Prepares that have no gap before them, and asks for the missing ops.
     pub(super) fn append_early(&mut self) {
-        while let Some(held) = self.early.take_next(self.log.op()) {
+        while let Some(held) = self.backup.early.take_next(self.log.op()) {
             let last = held.prepare.last();
             let committed = held.prepare.commit.min(last);
             if last.0 > self.commit.max(committed).0 + self.config.limits.uncommitted() {
@@ -590,7 +597,7 @@ impl Replica<'_> {
         let pauses = !transferred && self.has_much_to_execute(commit);
         self.append_missing(prepare);
         if transferred {
-            self.fetched_to = self.log.op();
+            self.execution.on_fetched(self.log.op());
         }
         let last_op = self.durable();
         if self.gives_receipts() && op > last_op {
@@ -606,7 +613,7 @@ impl Replica<'_> {
         }
         self.note_commit(commit);
         match pauses {
-            true => self.paused = true,
+            true => self.execution.is_paused = true,
             false => self.execute_what_is_ready(),
         }
         if transferred {
@@ -626,11 +633,11 @@ impl Replica<'_> {
     /// Whether the next [`crate::Input::Flush`] may execute ops. Messages should leave before it.
     #[must_use]
     pub fn has_ops_to_execute(&self) -> bool {
-        self.paused
+        self.execution.is_paused
     }
 
     pub(super) fn acknowledge_prepare(&mut self, view: View, op: OpNumber, last_op: OpNumber) {
-        let to = self.members.primary(view);
+        let to = self.members().primary(view);
         let sign = self.echo(view);
         let answer = PrepareOk {
             view,

@@ -254,7 +254,7 @@ impl<'m> Replica<'m> {
         if replica.commit > OpNumber(0) {
             // A client may have gone on in its old group. Its next request wouldn't follow the last one
             // here, so it has to begin a new session.
-            replica.table = ClientTable::default();
+            replica.sessions.table = ClientTable::default();
             replica.checkpoints.clear();
         }
         replica.clock.restored();
@@ -269,7 +269,7 @@ impl<'m> Replica<'m> {
         let retry = self.config.timing.retry;
         self.startup.first_start.again_at = self.now.plus(self.jittered(retry));
         if self.startup.first_start.explicit {
-            return self.begin_group(self.group, self.terms().founding_level());
+            return self.begin_group(self.membership.group, self.terms().founding_level());
         }
         if let Some((group, since)) = self.startup.first_start.rumour
             && self.startup.first_start.may_join()
@@ -280,7 +280,7 @@ impl<'m> Replica<'m> {
             }
             return self.recover_into(group);
         }
-        if self.members.is_alone() {
+        if self.members().is_alone() {
             if self.startup.first_start.may_join() && self.config.terms.is_some() {
                 let since = *self
                     .startup
@@ -320,12 +320,12 @@ impl<'m> Replica<'m> {
             .startup
             .first_start
             .with_beginning(self.terms_with_addresses());
-        if self.epoch.level() > 0 {
-            terms = terms.with(FIRST_LEVEL, self.epoch.level());
+        if self.epoch().level() > 0 {
+            terms = terms.with(FIRST_LEVEL, self.epoch().level());
         }
         Bootstrap {
             nonce,
-            group: self.group,
+            group: self.membership.group,
             terms,
         }
     }
@@ -333,7 +333,7 @@ impl<'m> Replica<'m> {
     /// A Bootstrap for a replica that can't begin at the group's level. Every release ends when the beginning
     /// differs from its own, and prints the difference.
     fn refusing_bootstrap(&self, nonce: Nonce) -> Bootstrap {
-        let (mut bootstrap, level) = (self.bootstrap(nonce), self.epoch.level());
+        let (mut bootstrap, level) = (self.bootstrap(nonce), self.epoch().level());
         let beginning = alloc::format!(
             "feature level {level} (upgrade this replica to the release that created the group)"
         );
@@ -348,15 +348,19 @@ impl<'m> Replica<'m> {
         // belongs to it if the one that bootstraps never heard it before. A replica that comes
         // again with another nonce has lost its state. After a change of the members the group isn't
         // new any more.
-        let begins = self.epoch.is_founding();
+        let begins = self.epoch().is_founding();
         let admits = begins && self.startup.first_start.explicit && self.status != Status::Starting;
         let undecided = self.status == Status::Starting && !self.startup.first_start.explicit;
-        let group = if undecided { GroupId(0) } else { self.group };
+        let group = if undecided {
+            GroupId(0)
+        } else {
+            self.membership.group
+        };
         let peer = &mut self.peers[from.index()];
         (peer.hello, peer.founding_level) = (Some(nonce), hello.terms.founding_level());
         let is_new = hello.group == GroupId(0);
         if admits && peer.bootstrapped.is_none() {
-            if is_new && peer.founding_level < self.epoch.level() {
+            if is_new && peer.founding_level < self.membership.epoch().level() {
                 // It still counts as new when it returns with a later release.
                 return self.out.send(from, self.refusing_bootstrap(nonce));
             }
@@ -419,7 +423,7 @@ impl<'m> Replica<'m> {
     fn name_group_if_all_are_new(&mut self) {
         let first = self.status == Status::Starting
             && !self.startup.first_start.explicit
-            && self.members.leads(View(0));
+            && self.members().leads(View(0));
         let new = self.startup.first_start.new;
         let known =
             |other: ReplicaId| new.contains(other) && self.peers[other.index()].hello.is_some();
@@ -468,7 +472,7 @@ impl<'m> Replica<'m> {
 
     /// Becomes normal in the first view of a new group.
     fn begin_group(&mut self, group: GroupId, level: u32) {
-        self.group = group;
+        self.membership.group = group;
         // A later start knows by the promise that there was a group, and then looks for the log. So
         // the log is written first, after the state that it follows.
         if self.startup.first_start.saved.is_some() {
@@ -476,9 +480,9 @@ impl<'m> Replica<'m> {
         }
         self.write_entered();
         if level > 0 && kept(Rule::GroupBeginsAtFoundersLevel) {
-            self.learn_epoch(Arc::new(self.epoch.founded_at(level)));
+            self.learn_epoch(Arc::new(self.epoch().founded_at(level)));
         }
-        let view = View::first_of(self.epoch.number);
+        let view = View::first_of(self.epoch().number);
         self.promise(view);
         // Entering a later view takes another sync, and a crash before the Bootstraps would strand the others.
         let syncs_again = view > View(0);
@@ -496,8 +500,8 @@ impl<'m> Replica<'m> {
 
     /// There is a group already, and this replica lost its state in it.
     pub(super) fn recover_into(&mut self, group: GroupId) {
-        self.group = group;
-        self.promise(View::first_of(self.epoch.number));
+        self.membership.group = group;
+        self.promise(View::first_of(self.epoch().number));
         self.meet_again();
         self.begin_recovery();
     }
@@ -514,7 +518,7 @@ impl<'m> Replica<'m> {
                 "first start: there is a group ({:016x}) already; waiting for the replica that created it",
                 group.0
             ),
-            None if self.members.is_alone() => {
+            None if self.members().is_alone() => {
                 "first start: listening for a group that has this replica as a member".into()
             }
             None => {

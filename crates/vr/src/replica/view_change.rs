@@ -163,7 +163,7 @@ impl Replica<'_> {
 
     /// The latest view that one message can move this replica to (rule 19).
     pub(super) fn reach(&self) -> View {
-        View(self.promised.0 + self.members.count() as u64)
+        View(self.promised.0 + self.members().count() as u64)
     }
 
     /// Section 4.2, step 1.
@@ -177,7 +177,7 @@ impl Replica<'_> {
         assert!(self.may_vote(), "a vote while a lease relies on the voter");
         self.view = view;
         self.leave_normal();
-        self.view_change.starters = ReplicaSet::of(self.members.own());
+        self.view_change.starters = ReplicaSet::of(self.members().own());
         if self.support() == 0 {
             // No other replica has a vote.
             return self.choose_log();
@@ -207,16 +207,16 @@ impl Replica<'_> {
     }
 
     pub(super) fn leave_normal(&mut self) {
-        if self.status == Status::Normal && self.members.leads(self.last_normal) {
+        if self.status == Status::Normal && self.members().leads(self.last_normal) {
             self.turn_away();
         }
         self.write_deferred();
         self.adaptive.gives_receipts = false;
         self.status = Status::ViewChange;
         self.end_reads();
-        self.learned_commit = self.commit;
+        self.execution.forget_after(self.commit);
         self.fetcher.abandon();
-        self.early.clear();
+        self.backup.early.clear();
         let pending = core::mem::take(&mut self.primary.pending);
         self.primary = Primary::default();
         if !kept(Rule::PendingEndsWithView) {
@@ -225,7 +225,7 @@ impl Replica<'_> {
         let ViewChange {
             failed, blocked, ..
         } = self.view_change;
-        self.view_change = ViewChange::new(self.members);
+        self.view_change = ViewChange::new(self.members());
         self.view_change.blocked = blocked;
         self.view_change.failed = failed.saturating_add(1);
         // The last voter may take hours to return, and then has to catch up with the views (rule 19).
@@ -280,7 +280,7 @@ impl Replica<'_> {
     pub(super) fn on_start_view_change(&mut self, from: ReplicaId, vote: StartViewChange) {
         let view = vote.view;
         let learner = |votes: bool| !votes && kept(Rule::LearnersHaveNoVote);
-        if view < self.promised || learner(self.members.votes()) {
+        if view < self.promised || learner(self.members().votes()) {
             return self.ignore_start_view_change();
         }
         // A StartViewChange is evidence enough: its sender had a pre-vote's quorum, or followed a
@@ -291,7 +291,7 @@ impl Replica<'_> {
         if self.status == Status::Normal {
             return self.show_started_view(from);
         }
-        if self.votes() && !learner(self.members.is_voter(from)) {
+        if self.votes() && !learner(self.members().is_voter(from)) {
             self.view_change.starters.insert(from);
             self.announce_log();
         }
@@ -310,13 +310,13 @@ impl Replica<'_> {
     }
 
     fn send_do_view_change(&mut self) {
-        let to = self.members.primary(self.view);
+        let to = self.members().primary(self.view);
         let mut vote = self.own_vote();
         if self.has_executed_lost_ops() {
             // Its commit number would keep a group that has lost ops from starting any view.
             vote.commit = OpNumber(0);
         }
-        if self.view_change.announced && to != self.members.own() {
+        if self.view_change.announced && to != self.members().own() {
             self.out.send(to, vote);
         }
     }
@@ -342,9 +342,9 @@ impl Replica<'_> {
             ..
         } = vote;
         let impossible = commit > log.op || last_normal >= view || log.op.0 >= OpNumber::LIMIT;
-        let votes = self.members.is_voter(from) || !kept(Rule::LearnersHaveNoVote);
+        let votes = self.members().is_voter(from) || !kept(Rule::LearnersHaveNoVote);
         let impossible = impossible || !votes;
-        if view < self.promised || impossible || !self.members.leads(view) {
+        if view < self.promised || impossible || !self.members().leads(view) {
             return self.ignore_do_view_change();
         }
         if view > self.promised {
@@ -362,7 +362,7 @@ impl Replica<'_> {
     pub(super) fn all_votes(&self) -> impl Iterator<Item = (ReplicaId, DoViewChange)> + Clone {
         let votes = (0..).map(ReplicaId).zip(&self.view_change.votes);
         let others = votes.filter_map(|(from, vote)| Some((from, (*vote)?)));
-        [(self.members.own(), self.own_vote())]
+        [(self.members().own(), self.own_vote())]
             .into_iter()
             .chain(others)
     }
@@ -372,7 +372,7 @@ impl Replica<'_> {
         if self.view_change.chosen || !is_quorum {
             return;
         }
-        match Verdict::of(self.members, self.all_votes()) {
+        match Verdict::of(self.members(), self.all_votes()) {
             Verdict::Start => self.take_best_log(false),
             Verdict::StartWithLoss => self.take_best_log(true),
             blocked => self.view_change.blocked = Some(blocked),
@@ -413,7 +413,7 @@ impl Replica<'_> {
         };
         self.view_change.loss = has_loss.then_some(witnesses);
         self.view_change.chosen = true;
-        if from == self.members.own() {
+        if from == self.members().own() {
             self.lead(commit);
         } else {
             self.begin_transfer(Purpose::Lead { commit }, from, self.view, Some(log));
@@ -422,7 +422,7 @@ impl Replica<'_> {
 
     /// The new view's log is here: its primary begins.
     pub(super) fn lead(&mut self, commit: OpNumber) {
-        self.learned_commit = self.learned_commit.max(commit);
+        self.execution.learn(commit);
         if let Some(witnesses) = self.view_change.loss {
             self.record_loss(witnesses);
         }
@@ -484,7 +484,7 @@ impl Replica<'_> {
             if kept(Rule::LongerSuffixDropped) {
                 self.truncate(log.op);
             }
-            self.learned_commit = self.learned_commit.max(commit);
+            self.execution.learn(commit);
             self.follow(view);
         } else if self.fetcher.transfer.is_none() {
             self.begin_transfer(Purpose::Follow, from, view, Some(log));
@@ -494,7 +494,7 @@ impl Replica<'_> {
     /// A message of a view that others have started came before its StartView, or instead of it.
     pub(super) fn fetch_started_view(&mut self, view: View) {
         if self.fetcher.transfer.is_none() {
-            let primary = self.members.primary(view);
+            let primary = self.members().primary(view);
             self.begin_transfer(Purpose::Follow, primary, view, None);
         }
     }
@@ -503,7 +503,8 @@ impl Replica<'_> {
     pub(super) fn follow(&mut self, view: View) {
         self.enter_normal(view);
         self.acknowledge_log();
-        self.fetched_to = self.learned_commit.min(self.log.op());
+        self.execution
+            .on_fetched(self.execution.limit(self.log.op()));
         // After a recovery the disk still holds the fetched state, and these ops would copy all of it (rule 38).
         match self.unexecuted_bytes() {
             Some(_) => self.execute_what_is_ready(),
@@ -519,14 +520,14 @@ impl Replica<'_> {
     }
 
     pub(super) fn view_change_reason(&self) -> String {
-        let (view, primary) = (self.promised, self.members.primary(self.promised));
+        let (view, primary) = (self.promised, self.members().primary(self.promised));
         if self.fetcher.transfer.is_some() {
             return alloc::format!(
                 "fetching the state of view {view} (primary: replica {primary})"
             );
         }
         let starters = self.view_change.starters.len();
-        let quorum = self.members.quorum();
+        let quorum = self.members().quorum();
         let mut reason = alloc::format!(
             "changing to view {view} (primary: replica {primary}), {starters} of {quorum} votes"
         );

@@ -34,7 +34,7 @@ impl Replica<'_> {
             let peer = &self.peers[voter.index()];
             peer.recovering.is_some() || peer.heard.plus(timeout) <= self.now
         };
-        self.members.voters().filter(is_absent).collect()
+        self.members().voters().filter(is_absent).collect()
     }
 
     /// The absent voters that a majority waits for, since only they may have acknowledged ops.
@@ -53,7 +53,7 @@ impl Replica<'_> {
 
     fn leaves_quorum(&self, absent: &[ReplicaId]) -> bool {
         let others = self
-            .members
+            .members()
             .voters()
             .filter(|voter| !absent.contains(voter));
         others.count() >= self.support()
@@ -63,7 +63,7 @@ impl Replica<'_> {
     pub(in crate::replica) fn absence_reason(&self) -> Option<String> {
         let absent = self.absent_voters();
         let names = listed(&absent);
-        if absent.is_empty() || !self.members.votes() {
+        if absent.is_empty() || !self.members().votes() {
             return None;
         }
         if !self.leaves_quorum(&absent) {
@@ -93,7 +93,7 @@ impl Replica<'_> {
             return GroupReply::Refused(why);
         }
         let not_yet = |why: &str| GroupReply::NotYet(why.into());
-        if self.status != Status::ViewChange || !self.members.votes() {
+        if self.status != Status::ViewChange || !self.members().votes() {
             return GroupReply::Waiting(None);
         }
         let absent = self.absent_voters();
@@ -104,11 +104,11 @@ impl Replica<'_> {
                 listed(named)
             ));
         }
-        if absent.contains(&self.members.primary(self.promised)) {
+        if absent.contains(&self.members().primary(self.promised)) {
             // A view's timeout grows to many seconds while the group waits.
             self.ask_pre_vote();
         }
-        let has_votes = self.all_votes().count() >= self.members.quorum();
+        let has_votes = self.all_votes().count() >= self.members().quorum();
         if !self.votes() || !self.is_primary() || !has_votes || self.view_change.chosen {
             return GroupReply::Waiting(None);
         }
@@ -117,13 +117,13 @@ impl Replica<'_> {
                 || named.contains(voter) && !kept(Rule::PermissionAwaitsReturned);
             self.view_change.votes[voter.index()].is_none() && !is_excused
         };
-        if let Some(voter) = self.members.voters().find(is_awaited) {
+        if let Some(voter) = self.members().voters().find(is_awaited) {
             return not_yet(&format!(
                 "replica {voter} is running, but hasn't voted: see `electrode status`, and stop it if it can't take part"
             ));
         }
         let latest = self.all_votes().map(|(_, vote)| vote.last_normal).max();
-        match Verdict::of(self.members, self.all_votes()) {
+        match Verdict::of(self.members(), self.all_votes()) {
             Verdict::Wait => GroupReply::Refused(
                 "no majority has verified logs, so the group could lose more than its last writes. See \"Copies of a state \
                  directory\" in docs/operating/recovery.md"
@@ -152,21 +152,21 @@ impl Replica<'_> {
         }
         if let Some(stranger) = named
             .iter()
-            .find(|replica| !self.members.is_voter(**replica))
+            .find(|replica| !self.members().is_voter(**replica))
         {
             return Some(format!(
                 "replica {stranger} is no voter; `electrode member list` shows the voters"
             ));
         }
         let left = self
-            .members
+            .members()
             .voters()
-            .chain(self.members.votes().then(|| self.members.own()));
+            .chain(self.members().votes().then(|| self.members().own()));
         let left = left.filter(|voter| !named.contains(voter)).count();
-        (left < self.members.quorum()).then(|| {
+        (left < self.members().quorum()).then(|| {
             format!(
                 "that leaves {left} of {} voters, which is no majority. See \"A lost majority\" in docs/operating/recovery.md",
-                self.members.count()
+                self.members().count()
             )
         })
     }

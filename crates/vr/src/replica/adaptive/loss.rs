@@ -75,7 +75,7 @@ impl Replica<'_> {
         if self.loss().is_some_and(|loss| loss.op == op) {
             // A client's next request wouldn't follow its last one here.
             if kept(Rule::LossEndsSessions) {
-                self.table = ClientTable::default();
+                self.sessions.table = ClientTable::default();
             }
             self.out.warn(alloc::format!(
                 "too many machines failed at once before op {op}, so the last writes before it may be lost; `electrode status` \

@@ -28,7 +28,7 @@ impl Replica<'_> {
         if self.is_primary() || self.config.terms.is_none() {
             return Some(true);
         }
-        self.peers[self.members.primary(self.view).index()].knows(Feature::Synced)
+        self.peers[self.members().primary(self.view).index()].knows(Feature::Synced)
     }
 
     /// A reader needs the ops up to this one. Returns why it can't have them yet. Readers repeat their requests, so a
@@ -40,7 +40,7 @@ impl Replica<'_> {
         let view = self.view;
         if self.follows_view(view) && self.primary_reports_synced() == Some(true) {
             self.out
-                .send(self.members.primary(view), GetSynced { view });
+                .send(self.members().primary(view), GetSynced { view });
         }
         let why = "this replica doesn't know yet that a majority has synced its last writes";
         Some(GroupReply::NotYet(why.into()))

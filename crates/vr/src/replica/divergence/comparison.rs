@@ -165,7 +165,7 @@ impl Replica<'_> {
     }
 
     fn compares(&self) -> bool {
-        self.config.terms.is_some() && !self.members.is_alone() && kept(Rule::StatesCompared)
+        self.config.terms.is_some() && !self.members().is_alone() && kept(Rule::StatesCompared)
     }
 
     /// Samples the digest if the op that was just executed is the first of a period. `before` is the
@@ -188,7 +188,7 @@ impl Replica<'_> {
             return;
         }
         let snapshot = self.machine.snapshot();
-        self.aging.state_bytes = snapshot.length();
+        self.retention.state_bytes = snapshot.length();
         let digest = snapshot.digest();
         let samples = &mut self.integrity.comparison.samples;
         if samples.len() == SAMPLES {
@@ -199,7 +199,7 @@ impl Replica<'_> {
 
     /// Reports this replica's samples, once a period.
     pub(in crate::replica) fn report_digests(&mut self) {
-        if self.members.is_alone() && self.integrity.comparison.found.is_some() {
+        if self.members().is_alone() && self.integrity.comparison.found.is_some() {
             // The replicas that it differed from were removed.
             self.judge_digests();
         }
@@ -245,7 +245,7 @@ impl Replica<'_> {
         if let Some(news) =
             self.integrity
                 .comparison
-                .judge(self.members, self.now, &self.config.timing)
+                .judge(self.members(), self.now, &self.config.timing)
         {
             self.out.warn(news);
         }

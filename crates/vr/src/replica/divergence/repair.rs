@@ -4,7 +4,6 @@
 //! alone: the replica continues to acknowledge and vote, replaces its state by a checkpoint of an op
 //! that it has executed, and executes the ops after that again.
 
-use alloc::sync::Arc;
 use core::hash::{Hash, Hasher};
 
 use crate::effect::Write;
@@ -13,7 +12,8 @@ use crate::message::{CheckpointChunk, GetCheckpoint};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::leadership::leaving::Leaving;
-use crate::replica::state_transfer::checkpoint::{Checkpoint, empty_content};
+use crate::replica::state_transfer::checkpoint::empty_content;
+use crate::replica::state_transfer::download::Partial;
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
 use crate::status::Status;
@@ -44,26 +44,24 @@ struct Repair {
     nonce: Nonce,
     /// The op of the checkpoint; before its first chunk, the lowest that it may have.
     op: OpNumber,
-    /// What has come of it, and how many bytes all of it has.
-    fetched: Option<(Checkpoint, u64)>,
+    fetched: Option<Partial>,
     attempts: u32,
     again_at: Time,
 }
 
 impl Hash for Repair {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.from, self.nonce, self.op, &self.fetched, self.offset()).hash(state);
+        (self.from, self.nonce, self.op, &self.fetched).hash(state);
     }
 }
 
 impl Repair {
     fn offset(&self) -> u64 {
-        self.fetched.as_ref().map_or(0, |(it, _)| it.length())
+        self.fetched.as_ref().map_or(0, Partial::here)
     }
 
     fn is_whole(&self) -> bool {
-        let total = self.fetched.as_ref().map(|(_, total)| *total);
-        total == Some(self.offset())
+        self.fetched.as_ref().is_some_and(Partial::is_whole)
     }
 }
 
@@ -107,7 +105,7 @@ impl Replica<'_> {
             self.integrity.file.outdate();
             return self.integrity.repairs.abandon();
         }
-        if self.successor.is_some() {
+        if self.membership.next().is_some() {
             // A checkpoint of now would hide the epoch's end.
             return;
         }
@@ -130,7 +128,7 @@ impl Replica<'_> {
     fn start_repair(&mut self) {
         // The primary has more to do than its backups, so it is asked last.
         let mut sources = self.integrity.comparison.outvoted_by.clone();
-        sources.retain(|source| self.members.is_other(*source));
+        sources.retain(|source| self.members().is_other(*source));
         if sources.is_empty() {
             return;
         }
@@ -178,7 +176,7 @@ impl Replica<'_> {
             return;
         };
         repair.attempts += 1;
-        if repair.attempts >= ATTEMPTS || !self.members.is_other(repair.from) {
+        if repair.attempts >= ATTEMPTS || !self.membership.members().is_other(repair.from) {
             return self.integrity.repairs.abandon();
         }
         self.ask_for_repair();
@@ -190,20 +188,14 @@ impl Replica<'_> {
             return self.ignore_repair_chunk();
         };
         if repair.fetched.is_none() || repair.op < chunk.op {
-            let checkpoint = Checkpoint {
-                op: chunk.op,
-                log_digest: chunk.log_digest,
-                digest: chunk.digest,
-                content: Arc::new(empty_content(&self.machine)),
-            };
-            (repair.op, repair.fetched) = (chunk.op, Some((checkpoint, chunk.total)));
+            repair.op = chunk.op;
+            repair.fetched = Some(Partial::begin(&chunk, empty_content(&self.machine)));
         }
-        let (checkpoint, total) = repair.fetched.as_mut().expect("it was just put there");
-        let end = chunk.offset.saturating_add(chunk.bytes.len() as u64);
-        if chunk.offset != checkpoint.length() || end > *total || chunk.bytes.is_empty() {
+        let partial = repair.fetched.as_mut().expect("it was just put there");
+        if chunk.offset != partial.here() || !partial.lacks_end_of(&chunk) {
             return self.ignore_repair_chunk();
         }
-        if let Err(error) = Arc::make_mut(&mut checkpoint.content).add(&chunk.bytes) {
+        if let Err(error) = partial.add(&chunk.bytes) {
             return self.repair_failed(from, &error);
         }
         repair.attempts = 0;
@@ -213,7 +205,7 @@ impl Replica<'_> {
     }
 
     fn finish_repair(&mut self, repair: Repair) {
-        let (checkpoint, _) = repair.fetched.expect("it is whole");
+        let checkpoint = repair.fetched.expect("it is whole").checkpoint;
         let (from, op) = (repair.from, checkpoint.op);
         let restored = if checkpoint.content.digest() != checkpoint.digest {
             Err(RestoreError("it doesn't match its digest".into()))
@@ -228,10 +220,10 @@ impl Replica<'_> {
         // The ops below would copy what the state shares with it.
         drop(checkpoint);
         self.checkpoints.clear();
-        self.readers.forget_backup();
+        self.checkpoints.exported.forget();
         self.integrity.on_state_replaced();
         let executed = core::mem::replace(&mut self.commit, op);
-        self.learned_commit = self.learned_commit.max(executed);
+        self.execution.learn(executed);
         self.execute();
         // The disk may have a checkpoint of the wrong state.
         if kept(Rule::RepairReachesDisk) {

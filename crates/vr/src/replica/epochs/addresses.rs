@@ -7,8 +7,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::epoch::{Epoch, Member, Standing};
-use crate::ids::{ClientId, GroupId, ReplicaId};
+use crate::epoch::{Epoch, Member};
+use crate::ids::{ClientId, GroupId};
 use crate::message::Message;
 use crate::replica::Replica;
 use crate::rules::{Rule, kept};
@@ -19,7 +19,7 @@ impl Replica<'_> {
     /// Sets the address at which the driver reaches each replica, by index, this one included.
     /// `None`: all are those of the member list.
     pub fn set_addresses(&mut self, addresses: Option<Arc<[String]>>) {
-        self.addresses = addresses;
+        self.membership.set_addresses(addresses);
     }
 
     /// Whether this replica leads a quorum, or follows a live primary.
@@ -38,42 +38,35 @@ impl Replica<'_> {
             let asks = self.startup.may_join() && group != GroupId(0) && epoch > 0;
             return asks.then(|| self.hello().into());
         }
-        let tells = group == self.group && self.epoch.number > 0 && epoch <= self.epoch.number;
+        let tells = group == self.membership.group
+            && self.epoch().number > 0
+            && epoch <= self.epoch().number;
         (tells && kept(Rule::OutsidersTold)).then(|| self.new_epoch().into())
     }
 
     /// Takes the group and the epoch of an authentic message whose sender isn't a member.
     pub fn note_outsider(&mut self, group: GroupId, epoch: u32) {
-        let is_alone = self.status == Status::Normal && self.members.is_alone();
-        if is_alone && group == self.group && epoch > self.epoch.number {
-            self.later_epoch = Some(epoch);
+        let is_alone = self.status == Status::Normal && self.members().is_alone();
+        if is_alone && group == self.membership.group && epoch > self.epoch().number {
+            self.membership.later_epoch = Some(epoch);
         }
     }
 
     /// A group of one begins its next epoch itself. So a later epoch shows that this replica runs on an old copy of its directory.
     pub(in crate::replica) fn stops_as_old_copy(&mut self) -> bool {
-        let Some(epoch) = self.later_epoch.take() else {
+        let Some(epoch) = self.membership.later_epoch.take() else {
             return false;
         };
-        let known = self.epoch.number;
+        let known = self.epoch().number;
         self.out.unfit(Unfit::OldCopy { known, epoch });
         true
-    }
-
-    fn address_of(&self, replica: ReplicaId) -> Option<&String> {
-        let used = self.addresses.as_ref();
-        let used = used.and_then(|all| all.get(replica.index()));
-        used.or(self.epoch.member(replica).map(|member| &member.address))
     }
 
     /// The incarnation to which a later epoch gives this replica's index, if that is another one.
     #[must_use]
     pub fn successor_in<'e>(&self, epoch: &'e Epoch) -> Option<&'e Member> {
-        let own = self.members.own();
-        let is_later = epoch.incarnation(own) > self.epoch.number;
-        let elsewhere = |member: &&Member| Some(&member.address) != self.address_of(own);
-        let successor = epoch.member(own).filter(elsewhere);
-        successor.filter(|_| is_later && self.status != Status::Starting)
+        let replacement = self.membership.replacement_in(epoch);
+        replacement.filter(|_| self.status != Status::Starting)
     }
 
     /// Whether a later epoch gives this replica's index to another incarnation. Then it stops.
@@ -81,7 +74,7 @@ impl Replica<'_> {
         let Some(successor) = self.successor_in(epoch) else {
             return false;
         };
-        let own = self.members.own();
+        let own = self.members().own();
         self.out.unfit(Unfit::Replaced {
             since: epoch.incarnation(own),
             own,
@@ -92,13 +85,12 @@ impl Replica<'_> {
 
     /// The primary starts an epoch that lists the members at the addresses where they answer.
     pub(in crate::replica) fn record_addresses(&mut self) {
-        let has_moved = |member: &Member| {
-            let replica = member.replica;
-            member.standing != Standing::Former
-                && self.address_of(replica) != Some(&member.address)
-                && self.is_ready(replica).is_ok()
+        let new_address = |member: &Member| {
+            let address = self.membership.new_address(member);
+            address.filter(|_| self.is_ready(member.replica).is_ok())
         };
-        if self.addresses.is_none() || !self.epoch.members.iter().any(has_moved) {
+        let has_moved = |member| new_address(member).is_some();
+        if !self.epoch().members.iter().any(has_moved) {
             return;
         }
         // A sole voter is its own quorum, which doesn't show that anybody reaches it.
@@ -110,20 +102,18 @@ impl Replica<'_> {
         if changes || self.primary.turns_away() || !self.primary.has_room(&self.config.limits) {
             return;
         }
-        let Ok(members) = self.epoch.successor(self.epoch.members.clone()) else {
+        let Ok(members) = self.epoch().successor(self.epoch().members.clone()) else {
             return;
         };
         let members = members.into_iter().map(|mut member| {
-            if let Some(address) = self.address_of(member.replica)
-                && has_moved(&member)
-            {
+            if let Some(address) = new_address(&member) {
                 member.address.clone_from(address);
             }
             member
         });
         let members: Vec<Member> = members.collect();
         if self.can_work(&members).is_ok() {
-            self.enqueue(self.epoch.change(&members, self.epoch.level()));
+            self.enqueue(self.epoch().change(&members, self.epoch().level()));
         }
     }
 }

@@ -77,8 +77,9 @@ impl Replica<'_> {
     /// token is unknown, or a later request of it waits.
     #[must_use]
     pub fn next_request(&self, client: ClientId, token: Token) -> Option<RequestNumber> {
-        let known = self.table.token(client) == Some(token) && !self.primary.holds_for(client);
-        let highest = self.table.highest(client).filter(|_| known)?;
+        let known =
+            self.sessions.table.token(client) == Some(token) && !self.primary.holds_for(client);
+        let highest = self.sessions.table.highest(client).filter(|_| known)?;
         Some(RequestNumber(highest.0 + 1))
     }
 
@@ -98,7 +99,7 @@ impl Replica<'_> {
     /// session's latest; others are looked for in one checkpoint interval of the log before it.
     #[must_use]
     pub fn number_of(&self, client: ClientId, request: RequestNumber) -> Option<OpNumber> {
-        let (highest, used) = self.table.latest(client)?;
+        let (highest, used) = self.sessions.table.latest(client)?;
         let op = if request == highest || !kept(Rule::RetryGetsItsNumber) {
             used.0
         } else {
@@ -133,7 +134,7 @@ impl Replica<'_> {
         (self.primary.sent_to, self.primary.announced) = (op, prepare.commit);
         if confirmed {
             self.primary.confirmed = op;
-            self.learned_commit = self.learned_commit.max(op);
+            self.execution.learn(op);
             self.extend_lease(Some(sent));
             self.execute_what_is_ready();
         } else if kept(Rule::KernelsOpSentAgain) {

@@ -86,7 +86,7 @@ impl Replica<'_> {
                 .contact
                 .on_probe(self.now, &self.config.timing);
             let hello = self.hello();
-            self.out.send(self.members.primary(self.view), hello);
+            self.out.send(self.members().primary(self.view), hello);
         }
     }
 
@@ -99,7 +99,7 @@ impl Replica<'_> {
         alloc::format!(
             "the primary, replica {}, sends heartbeats but receives nothing from this replica; check the route and the \
              firewalls in that direction",
-            self.members.primary(self.view)
+            self.members().primary(self.view)
         )
     }
 }

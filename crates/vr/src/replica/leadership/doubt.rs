@@ -133,7 +133,7 @@ impl Replica<'_> {
         let wait = step * u64::from(QUESTIONS - change.doubt.asked);
         change.doubt.asked += 1;
         change.suspect_at = change.suspect_at.max(self.now.plus(wait));
-        let (view, to) = (self.view, self.members.primary(self.view));
+        let (view, to) = (self.view, self.members().primary(self.view));
         self.out.send(to, Alive { view, nonce });
     }
 

@@ -144,7 +144,7 @@ impl Replica<'_> {
         }
         // The backups ask one after the other, beginning with the one that would lead next. Two
         // that ask at the same time don't help the group.
-        let turn = self.members.turn(view.next());
+        let turn = self.members().turn(view.next());
         let wait = self.config.timing.heartbeat.saturating_mul(turn as u64);
         let at = self.now.plus(wait);
         (self.view_change.suspect_at, self.view_change.give_up_at) = (at, at);

@@ -36,7 +36,7 @@ impl Replica<'_> {
             // The next commit number shows whether it has missed anything meanwhile.
             let (heard, away) = (self.view_change.heard_primary, self.config.timing.starved);
             if heard.is_some_and(|at| at.plus(away) <= self.now) && kept(Rule::LagIsReported) {
-                self.lag.fall_behind();
+                self.backup.lag.fall_behind();
             }
             self.leadership.speed.writing_until = Time(0);
             self.heard_primary();

@@ -27,7 +27,7 @@ impl Replica<'_> {
             return;
         }
         let view = self.view_worth_trying(self.promised.next());
-        let own = ReplicaSet::of(self.members.own());
+        let own = ReplicaSet::of(self.members().own());
         let change = &mut self.view_change;
         // Support isn't saved up: a replica that didn't hear the primary when it was last asked may
         // have heard it since.
@@ -43,7 +43,7 @@ impl Replica<'_> {
     /// The first view from `view` on whose primary isn't known to be recovering (rule 4).
     fn view_worth_trying(&self, view: View) -> View {
         let mut candidate = view;
-        for _ in 0..self.members.count() {
+        for _ in 0..self.members().count() {
             if !self.recovering_primary(candidate) {
                 return candidate;
             }
@@ -89,7 +89,7 @@ impl Replica<'_> {
                 let echoed = self.peers[other.index()].echo > LifeSign(0);
                 echoed && self.follows(*other, patience)
             };
-            return self.members.voters().filter(live).count() >= self.support();
+            return self.members().voters().filter(live).count() >= self.support();
         }
         let heard = self.view_change.heard_primary;
         self.view_change.doubt.vouched_until > self.now
@@ -132,7 +132,7 @@ impl Replica<'_> {
             return 0;
         }
         let timeout = self.patience().saturating_mul(2);
-        let silent = (self.members.voters()).filter(|voter| !self.follows(*voter, timeout));
+        let silent = (self.members().voters()).filter(|voter| !self.follows(*voter, timeout));
         silent.fold(0, |set, voter| set | 1 << voter.0)
     }
 
@@ -140,24 +140,24 @@ impl Replica<'_> {
     #[must_use]
     pub fn lagging_voters(&self) -> u16 {
         let lags = |voter: &ReplicaId| {
-            self.is_in_office() && self.members.is_other(*voter) && !self.replicates_to(*voter)
+            self.is_in_office() && self.members().is_other(*voter) && !self.replicates_to(*voter)
         };
-        (self.members.voters().filter(lags)).fold(0, |set, voter| set | 1 << voter.0)
+        (self.members().voters().filter(lags)).fold(0, |set, voter| set | 1 << voter.0)
     }
 
     /// The other voters that have acknowledged this op to this primary, in the same form.
     #[must_use]
     pub fn voters_with(&self, op: OpNumber) -> u16 {
         let has_it = |voter: &ReplicaId| {
-            self.members.is_other(*voter) && self.peers[voter.index()].holds() >= op
+            self.members().is_other(*voter) && self.peers[voter.index()].holds() >= op
         };
-        (self.members.voters().filter(has_it)).fold(0, |set, voter| set | 1 << voter.0)
+        (self.members().voters().filter(has_it)).fold(0, |set, voter| set | 1 << voter.0)
     }
 
     pub(in crate::replica) fn no_primary_reason(&self) -> String {
         alloc::format!(
             "no heartbeat from the primary, replica {}, and no quorum for a new view; check the network and the other replicas",
-            self.members.primary(self.view)
+            self.members().primary(self.view)
         )
     }
 
@@ -169,12 +169,12 @@ impl Replica<'_> {
         let Some((asked, supporters)) = &mut self.view_change.pre_vote else {
             return self.ignore_pre_vote_ok();
         };
-        let votes = self.members.votes() && self.members.is_voter(from);
+        let votes = self.membership.members().votes() && self.membership.members().is_voter(from);
         if *asked != view || view <= self.promised || !votes && kept(Rule::LearnersHaveNoVote) {
             return self.ignore_pre_vote_ok();
         }
         supporters.insert(from);
-        if supporters.len() > self.members.support() {
+        if supporters.len() > self.members().support() {
             self.change_view(view, None);
         }
     }

@@ -46,11 +46,11 @@ impl Replica<'_> {
     pub fn waited_for_disk(&mut self, since: Time, now: Time) {
         let waited = now.0.saturating_sub(since.0);
         // A live primary of that view has sent its state digests, unless it was writing too.
-        let primary = self.members.primary(self.promised);
+        let primary = self.members().primary(self.promised);
         let silence = waited
             .saturating_add(self.config.timing.compare)
             .saturating_mul(2);
-        let is_down = self.members.is_other(primary)
+        let is_down = self.members().is_other(primary)
             && self.peers[primary.index()].heard.plus(silence) < since;
         if waited > self.config.timing.view_change / 3
             && !is_down
@@ -73,7 +73,7 @@ impl Replica<'_> {
             let peer = &self.peers[voter.index()];
             peer.joined && peer.acked >= self.primary.inherited
         };
-        let joined = self.members.voters().filter(has_joined);
+        let joined = self.members().voters().filter(has_joined);
         if self.primary.has_backups || joined.count() < self.support() {
             return;
         }
@@ -96,7 +96,7 @@ impl Replica<'_> {
         {
             return;
         }
-        let primary = self.members.primary(self.view);
+        let primary = self.members().primary(self.view);
         if !self.is_primary() && self.peers[primary.index()].knows(Feature::Leases) != Some(false) {
             self.leadership.speed.report_at = now.plus(SLOW_NS);
             let wait_ns = self.leadership.speed.own.expected_ns(now);
@@ -144,19 +144,19 @@ impl Replica<'_> {
                 && self.peers[voter.index()].acked >= self.synced_commit()
                 && self.follows(*voter, self.patience())
         };
-        let fast = self.members.voters().filter(is_fast).count();
+        let fast = self.members().voters().filter(is_fast).count();
         let is_own_fast = self.leadership.speed.own.expected_ns(self.now) < SLOW_NS;
-        if fast + usize::from(is_own_fast) >= self.members.quorum() {
+        if fast + usize::from(is_own_fast) >= self.members().quorum() {
             return 0;
         }
         let waits = self
-            .members
+            .members()
             .voters()
             .filter_map(|voter| self.reported_wait_ns(voter));
         let mut waits: Vec<u64> = waits.collect();
         waits.sort_unstable();
         // The slowest disk of the fastest quorum of backups counts.
-        waits.truncate(self.members.quorum() - fast);
+        waits.truncate(self.members().quorum() - fast);
         SYNCS * waits.last().unwrap_or(&0)
     }
 }

@@ -23,7 +23,7 @@ impl Replica<'_> {
     }
 
     pub(in crate::replica) fn time_commits(&mut self) {
-        let decided = self.learned_commit.max(self.commit);
+        let decided = self.execution.decided().max(self.commit);
         let is_waiting = decided < self.log.op() || self.disk_is_full();
         self.primary.commits.observe(self.now, decided, is_waiting);
     }

@@ -116,7 +116,7 @@ impl Replica<'_> {
     /// Whether the ops that are ordered now have the time of the elapsed clock.
     fn uses_elapsed_clock(&self) -> bool {
         let from = self.machine.elapsed_from_level();
-        self.clock.is_set() || from.is_some_and(|from| from <= self.epoch.level())
+        self.clock.is_set() || from.is_some_and(|from| from <= self.epoch().level())
     }
 
     fn time_of_last_op(&self) -> UnixTime {

@@ -334,14 +334,14 @@ impl Replica<'_> {
                 op,
             });
         }
-        let executed = self.table.highest(client).unwrap_or_default();
+        let executed = self.sessions.table.highest(client).unwrap_or_default();
         let pending = self.primary.pending.get(&client).copied();
         let highest = pending.unwrap_or(executed);
         if request <= executed {
             if !kept(Rule::RetryKeepsNoSession) {
-                self.table.rejuvenate(client);
+                self.sessions.table.rejuvenate(client);
             }
-            let answer = self.table.answer(client, request);
+            let answer = self.sessions.table.answer(client, request);
             return self.reply(asker, answer);
         }
         if self.primary.turns_away() {
@@ -406,7 +406,7 @@ impl Replica<'_> {
         } else if request.is_read() {
             Token(0)
         } else {
-            self.table.token(client).unwrap_or_default()
+            self.sessions.table.token(client).unwrap_or_default()
         };
         Asker {
             client,

@@ -31,7 +31,7 @@ impl Replica<'_> {
     /// After how many nanoseconds an undecided Prepare is sent again.
     pub(in crate::replica) fn resend_after(&self) -> u64 {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];
-        let voters = self.others().filter(|it| self.members.is_voter(*it));
+        let voters = self.others().filter(|it| self.members().is_voter(*it));
         let mut count = 0;
         for (place, voter) in round_trips.iter_mut().zip(voters) {
             count += 1;

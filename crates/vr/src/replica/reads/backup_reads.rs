@@ -43,8 +43,6 @@ pub(in crate::replica) struct BackupReads {
     conflicts: Conflicts,
     /// The op of the last receipt.
     reported: OpNumber,
-    /// Whether this replica takes no lease, in any view.
-    declines_lease: bool,
     /// The reads that this replica has taken in any view, also as a primary.
     pub(in crate::replica) counts: ReadCounts,
 }
@@ -66,10 +64,10 @@ impl Replica<'_> {
     /// Whether it is a backup that answers [nearby](crate::RequestNumber::NEARBY) reads itself.
     #[must_use]
     pub fn serves_reads(&self) -> bool {
-        let primary = self.members.primary(self.view);
+        let primary = self.members().primary(self.view);
         self.follows_view(self.view)
-            && self.members.votes()
-            && (self.members.quorum() <= 2 || self.leases_reads() || !kept(Rule::IndexByQuorum))
+            && self.members().votes()
+            && (self.members().quorum() <= 2 || self.leases_reads() || !kept(Rule::IndexByQuorum))
             && self.peers[primary.index()].knows(Feature::Leases) == Some(true)
             && !self.is_catching_up()
             && !self.is_outvoted()
@@ -77,13 +75,13 @@ impl Replica<'_> {
 
     pub(in crate::replica) fn on_read_at_backup(&mut self, asker: Asker, op: Payload) {
         let limits = &self.config.limits;
-        let has_room = self.reads.waiting.len() < limits.queue
+        let has_room = self.backup.reads.waiting.len() < limits.queue
             && op.len() <= limits.queue_bytes / limits.queue;
         if !has_room || crate::SyncRequest::decode(&op).is_some() || !self.machine.is_read(&op) {
             return self.send_away(asker, Reply::NotPrimary);
         }
-        self.reads.accepted = None;
-        self.reads.waiting.push(Read {
+        self.backup.reads.accepted = None;
+        self.backup.reads.waiting.push(Read {
             asker,
             op,
             since: self.now,
@@ -94,12 +92,12 @@ impl Replica<'_> {
     /// Whether reads wait here. A backup then wakes for each Prepare, which may bring the commit number.
     #[must_use]
     pub fn has_waiting_reads(&self) -> bool {
-        !self.reads.waiting.is_empty()
+        !self.backup.reads.waiting.is_empty()
     }
 
     /// The kernel has accepted ops up to here. Without this an armed backup uses no lease for the reads that came before.
     pub fn note_accepted(&mut self, last_op: OpNumber) {
-        self.reads.accepted = Some(last_op);
+        self.backup.reads.accepted = Some(last_op);
     }
 
     /// The lease for reads that had arrived by `now`, if this backup has one. `accepted` is the kernel's last op, which
@@ -110,39 +108,35 @@ impl Replica<'_> {
             true => self.log.op().max(accepted),
             false => self.log.op(),
         };
-        let leased = self.reads.holder.leased(now.max(self.now), last_op);
+        let leased = self.backup.reads.holder.leased(now.max(self.now), last_op);
         leased.filter(|_| self.follows_view(self.view) && !self.is_outvoted())
     }
 
     /// The ops that reads under that lease have to wait for.
     #[must_use]
     pub fn conflicts(&self) -> &Conflicts {
-        &self.reads.conflicts
+        &self.backup.reads.conflicts
     }
 
     /// The reads since the start.
     #[must_use]
     pub fn read_counts(&self) -> ReadCounts {
-        self.reads.counts
+        self.backup.reads.counts
     }
 
     /// Adds reads, also those that a client in this process has answered itself. They keep a backup's lease alive.
     pub fn count_reads(&mut self, now: Time, counts: ReadCounts) {
-        self.reads.counts.leased += counts.leased;
-        self.reads.counts.others += counts.others;
-        if self.leases_to_backups()
-            && self.serves_reads()
-            && !self.is_stopping
-            && !self.reads.declines_lease
-        {
-            self.reads.holder.want(now, self.config.timing.lease);
+        self.backup.reads.counts.leased += counts.leased;
+        self.backup.reads.counts.others += counts.others;
+        if self.leases_to_backups() && self.serves_reads() && self.declined.takes_lease() {
+            self.backup.reads.holder.want(now, self.config.timing.lease);
         }
     }
 
     /// The process is about to end, so it asks for no further lease. Returns until when writes may wait for it.
     pub fn stop_leasing(&mut self, now: Time) -> Time {
-        let (holder, timing) = (&mut self.reads.holder, &self.config.timing);
-        self.is_stopping = true;
+        let (holder, timing) = (&mut self.backup.reads.holder, &self.config.timing);
+        self.declined.stop();
         match holder.give_up(now, timing.lease) {
             // A request may still be on its way.
             true => now.plus(timing.longest_grant() * 3 / 2),
@@ -159,7 +153,7 @@ impl Replica<'_> {
 
     /// After each step, so that a client in this process finds the table complete.
     pub(in crate::replica) fn index_conflicts(&mut self) {
-        let (reads, lease) = (&mut self.reads, self.config.timing.lease);
+        let (reads, lease) = (&mut self.backup.reads, self.config.timing.lease);
         if reads.holder.is_active(self.now, lease) {
             (reads.conflicts).follow(&self.log, self.commit, &self.machine);
         }
@@ -167,15 +161,15 @@ impl Replica<'_> {
 
     pub(in crate::replica) fn flush_reads(&mut self) {
         self.send_receipt();
-        if self.reads.waiting.is_empty() {
+        if self.backup.reads.waiting.is_empty() {
             return;
         }
         let accepted = match self.fast.armed() {
-            true => self.reads.accepted.take(),
+            true => self.backup.reads.accepted.take(),
             false => Some(self.log.op()),
         };
         let leased = accepted.and_then(|accepted| self.backup_lease(self.now, accepted));
-        let (mut waiting, mut sent) = (core::mem::take(&mut self.reads.waiting), None);
+        let (mut waiting, mut sent) = (core::mem::take(&mut self.backup.reads.waiting), None);
         waiting.retain_mut(|read| {
             if read.awaits == Awaits::Flush {
                 self.count_read(&read.op, leased.is_some());
@@ -186,11 +180,11 @@ impl Replica<'_> {
             }
             !self.ends(read)
         });
-        self.reads.waiting = waiting;
+        self.backup.reads.waiting = waiting;
     }
 
     fn conflict_of(&self, read: &[u8], leased: Leased) -> Awaits {
-        let conflicts = &self.reads.conflicts;
+        let conflicts = &self.backup.reads.conflicts;
         let last = match conflicts.reaches(leased.last_op) {
             true => conflicts.last_for(|name| self.machine.keys(read, name)),
             false => leased.last_op,
@@ -225,10 +219,10 @@ impl Replica<'_> {
 
     /// Returns the request's time.
     fn ask_for_index(&mut self) -> Time {
-        let nonce = self.reads.holder.nonce;
+        let nonce = self.backup.reads.holder.nonce;
         let nonce = nonce.unwrap_or_else(|| self.fresh_nonce());
-        let request = self.reads.holder.request(self.view, nonce, self.now);
-        self.out.send(self.members.primary(self.view), request);
+        let request = self.backup.reads.holder.request(self.view, nonce, self.now);
+        self.out.send(self.members().primary(self.view), request);
         request.sent
     }
 
@@ -236,7 +230,10 @@ impl Replica<'_> {
         let longest = self.config.timing.longest_grant();
         let is_possible = reply.lease <= longest;
         let is_primarys = self.follows_view(reply.view) && self.leads(from, reply.view);
-        if !(is_possible && is_primarys && self.reads.holder.on_reply(self.now, &reply, longest)) {
+        if !(is_possible
+            && is_primarys
+            && self.backup.reads.holder.on_reply(self.now, &reply, longest))
+        {
             return;
         }
         let is_covered = |read: &Read| match read.awaits {
@@ -246,7 +243,7 @@ impl Replica<'_> {
         let Some(commit) = reply.commit else {
             return self.send_reads_away(Reply::NotPrimary, is_covered);
         };
-        let waiting = self.reads.waiting.iter_mut();
+        let waiting = self.backup.reads.waiting.iter_mut();
         for read in waiting.filter(|read| is_covered(read)) {
             read.awaits = Awaits::Op(commit, reply.elapsed);
         }
@@ -254,7 +251,11 @@ impl Replica<'_> {
     }
 
     fn send_reads_away(&mut self, reply: Reply, is_meant: impl Fn(&Read) -> bool) {
-        let meant = self.reads.waiting.extract_if(.., |read| is_meant(read));
+        let meant = self
+            .backup
+            .reads
+            .waiting
+            .extract_if(.., |read| is_meant(read));
         for read in meant.collect::<Vec<_>>() {
             self.send_away(read.asker, reply.clone());
         }
@@ -263,9 +264,8 @@ impl Replica<'_> {
     /// The view is over for this replica, and so is its lease.
     pub(in crate::replica) fn end_reads(&mut self) {
         self.send_reads_away(Reply::Unavailable, |_| true);
-        self.reads = BackupReads {
-            declines_lease: self.reads.declines_lease,
-            counts: self.reads.counts,
+        self.backup.reads = BackupReads {
+            counts: self.backup.reads.counts,
             ..BackupReads::default()
         };
     }
@@ -273,37 +273,37 @@ impl Replica<'_> {
     /// The machine may have been paused without its clock counting that. No lease from before now holds.
     pub fn distrust_leases(&mut self) {
         self.forget_lease();
-        self.reads.holder = Holder::default();
+        self.backup.reads.holder = Holder::default();
     }
 
     /// As a backup this replica asks for no lease, so no write waits for it.
     pub fn decline_lease(&mut self) {
-        self.reads.declines_lease = true;
+        self.declined.decline_lease();
     }
 
     /// Writes needn't wait for a holder's disk.
     fn send_receipt(&mut self) {
-        let (holder, op) = (&self.reads.holder, self.log.op());
-        let is_due = op > self.durable().max(self.reads.reported)
+        let (holder, op) = (&self.backup.reads.holder, self.log.op());
+        let is_due = op > self.durable().max(self.backup.reads.reported)
             && !self.gives_receipts()
             && holder.is_active(self.now, self.config.timing.lease);
         if let Some(nonce) = holder.nonce.filter(|_| is_due) {
-            self.reads.reported = op;
+            self.backup.reads.reported = op;
             let view = self.view;
-            (self.out).send(self.members.primary(view), Receipt { view, nonce, op });
+            (self.out).send(self.members().primary(view), Receipt { view, nonce, op });
         }
     }
 
     pub(in crate::replica) fn tick_reads(&mut self) {
-        let due = self.reads.holder.deadline(self.config.timing.lease);
+        let due = self.backup.reads.holder.deadline(self.config.timing.lease);
         if due.is_some_and(|at| at <= self.now) {
             self.ask_for_index();
         }
     }
 
     pub(in crate::replica) fn reads_deadline(&self) -> Option<Time> {
-        let first = self.reads.waiting.first();
-        let renewal = self.reads.holder.deadline(self.config.timing.lease);
+        let first = self.backup.reads.waiting.first();
+        let renewal = self.backup.reads.holder.deadline(self.config.timing.lease);
         first
             .map(|read| self.gives_up_at(read))
             .into_iter()

@@ -38,7 +38,7 @@ impl Replica<'_> {
 
     /// The commit number, if no later view or epoch had begun when this backup sent its request.
     fn read_index_for(&self, backup: ReplicaId) -> Option<OpNumber> {
-        let is_quorum = self.members.quorum() <= 2 && self.members.is_voter(backup);
+        let is_quorum = self.members().quorum() <= 2 && self.members().is_voter(backup);
         let is_sure = is_quorum || self.leases_reads() && self.lease_holds();
         let is_current = self.commit >= self.primary.inherited && !self.is_closing();
         let may = (is_sure || !kept(Rule::IndexByQuorum)) && !self.primary.turns_away();
@@ -62,8 +62,8 @@ impl Replica<'_> {
         let keeps_up = self.replicates_to(to) && self.answers_within(to, timeout);
         // Ops that are decided and not yet executed don't wait for a new holder.
         let may = self.leases_to_backups()
-            && self.members.is_voter(to)
-            && self.learned_commit <= self.commit
+            && self.members().is_voter(to)
+            && self.execution.decided() <= self.commit
             && self.primary.resigns.is_none();
         if !(may && rest > 0 && keeps_up && self.is_ready(to).is_ok()) {
             return 0;

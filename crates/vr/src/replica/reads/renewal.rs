@@ -32,7 +32,9 @@ impl Replica<'_> {
         self.primary.renewals.sent = self.now;
         let knows =
             |voter: &ReplicaId| self.peers[voter.index()].knows(Feature::Leases) == Some(true);
-        let voters = self.others().filter(|other| self.members.is_voter(*other));
+        let voters = self
+            .others()
+            .filter(|other| self.members().is_voter(*other));
         let voters: alloc::vec::Vec<_> = voters.filter(knows).collect();
         if voters.len() >= self.support() && !self.silent() {
             let (view, sign) = (self.view, self.next_sign());
@@ -68,7 +70,9 @@ impl Replica<'_> {
         }
         let peer = &mut self.peers[from.index()];
         peer.renewed = peer.renewed.max(sign);
-        let voters = self.others().filter(|other| self.members.is_voter(*other));
+        let voters = self
+            .others()
+            .filter(|other| self.members().is_voter(*other));
         let bound = voters.filter(|voter| self.peers[voter.index()].renewed >= sign);
         if bound.count() >= self.support().max(1) && sign > self.primary.renewals.after {
             self.extend_lease(Some(self.primary.numbers_since.plus(sign.0)));

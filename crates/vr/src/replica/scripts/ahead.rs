@@ -38,7 +38,9 @@ impl Replica<'_> {
             } else if is_request(earlier) && earlier.request != RequestNumber::CLOSE {
                 // The client table executes only a known session's next request.
                 let own = numbers.iter().rfind(|it| it.0 == earlier.client);
-                let highest = own.map(|it| it.1).or(self.table.highest(earlier.client))?;
+                let highest = own
+                    .map(|it| it.1)
+                    .or(self.sessions.table.highest(earlier.client))?;
                 if earlier.request.0 != highest.0 + 1 {
                     return None;
                 }

@@ -18,10 +18,6 @@ pub(in crate::replica) const POLL: u64 = 1_000_000;
 /// With more committed ops waiting, a backup that yields should take no input. A slow one would otherwise fall behind.
 const YIELDED_OPS: u64 = 16;
 
-/// With more than these it no longer yields, whatever its driver does. Its kernel would soon be fenced for the long log.
-/// Ops that it has got in bulk are an exception, since they can take seconds.
-const MOST_YIELDED_OPS: u64 = 256;
-
 /// What execution may pause for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::replica) enum Pauses {
@@ -103,8 +99,7 @@ impl Replica<'_> {
         if self.status != Status::Normal || !is_request(entry) || op <= self.primary.confirmed {
             return false;
         }
-        let may_yield =
-            self.waiting_ops() <= MOST_YIELDED_OPS || op <= self.fetched_to || self.is_primary();
+        let may_yield = self.execution.may_yield(self.commit, self.log.op()) || self.is_primary();
         if may_yield && self.machine.should_yield() {
             return true;
         }
@@ -116,33 +111,24 @@ impl Replica<'_> {
         !self.machine.is_ready(&context, &entry.op)
     }
 
-    fn waiting_ops(&self) -> u64 {
-        (self.learned_commit.min(self.log.op()).0).saturating_sub(self.commit.0)
-    }
-
-    /// Whether a long run of the ops that it has got in bulk is still to be executed.
-    pub(in crate::replica) fn has_fetched_backlog(&self) -> bool {
-        self.commit.0 + MOST_YIELDED_OPS < self.fetched_to.min(self.learned_commit).0
-    }
-
     /// Whether this backup has yielded with many committed ops left. Its driver should then give it only
     /// [`crate::Input::Flush`], so that its primary waits for it.
     #[must_use]
     pub fn is_behind_in_execution(&self) -> bool {
-        self.paused
+        self.execution.is_paused
             && self.status == Status::Normal
             && !self.is_primary()
-            && self.waiting_ops() > YIELDED_OPS
+            && self.execution.waiting(self.commit, self.log.op()) > YIELDED_OPS
             && self.machine.should_yield()
     }
 
     /// Whether so many committed ops wait behind a paused one that a backup with a memory limit takes no more.
     pub(in crate::replica) fn has_backlog(&self) -> bool {
-        let is_paused = self.paused && !self.is_primary();
+        let is_paused = self.execution.is_paused && !self.is_primary();
         let Some(most) = is_paused.then(|| self.unexecuted_bytes()).flatten() else {
             return false;
         };
-        let waiting = self.commit.0 + 2..=self.learned_commit.min(self.log.op()).0;
+        let waiting = self.commit.0 + 2..=self.execution.limit(self.log.op()).0;
         let mut entries = waiting.filter_map(|op| self.log.entry(OpNumber(op)));
         let least = most / self.config.limits.uncommitted().max(1) as usize;
         let mut bytes = 0;
@@ -154,7 +140,7 @@ impl Replica<'_> {
 
     /// Goes on executing after a pause.
     pub(in crate::replica) fn end_pause(&mut self) {
-        if !core::mem::take(&mut self.paused) || self.status != Status::Normal {
+        if !core::mem::take(&mut self.execution.is_paused) || self.status != Status::Normal {
             return;
         }
         if !self.is_primary() {
@@ -166,7 +152,7 @@ impl Replica<'_> {
 
     /// When a busy state machine is polled again.
     pub(in crate::replica) fn poll_deadline(&self) -> Option<Time> {
-        let is_busy = self.paused || self.primary.resolving.is_some();
+        let is_busy = self.execution.is_paused || self.primary.resolving.is_some();
         is_busy.then(|| self.op_time.told_at.plus(POLL))
     }
 

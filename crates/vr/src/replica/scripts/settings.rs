@@ -31,7 +31,7 @@ impl Replica<'_> {
     /// Whether the log on disk may have checksums that releases before 0.4.0 can't verify.
     pub(in crate::replica) fn disk_takes_xxh3(&self) -> bool {
         let stored = self.machine.stored_settings();
-        stored.is_some_and(|stored| self.epoch.level() >= stored.level_of_xxh3)
+        stored.is_some_and(|stored| self.epoch().level() >= stored.level_of_xxh3)
     }
 
     /// Leaves out those that the state has.

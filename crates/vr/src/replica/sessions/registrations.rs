@@ -13,7 +13,8 @@ use crate::message::{Entry, Reply};
 use crate::registration::Registration;
 use crate::replica::Replica;
 use crate::replica::normal::requests::Asker;
-use crate::replica::sessions::client_table::{Bounds, FULL_RETRY_MS, Room};
+use crate::replica::sessions::Refusal;
+use crate::replica::sessions::client_table::{FULL_RETRY_MS, Room};
 use crate::rules::{Rule, kept};
 use crate::status::{Refused, Status};
 
@@ -143,7 +144,7 @@ impl Replica<'_> {
         if !self.is_primary() {
             return self.send_away(asker, Reply::NotPrimary);
         }
-        if let Some(client) = self.table.by_token(token) {
+        if let Some(client) = self.sessions.table.by_token(token) {
             return self.reply(asker, Reply::Registered(client));
         }
         if self.primary.turns_away() {
@@ -153,13 +154,16 @@ impl Replica<'_> {
             return self.ignore_request_in_flight();
         }
         let (now, timing) = (self.now, &self.config.timing);
-        let registration = self.registrations.registration(token, class, now, timing);
+        let registration = self
+            .sessions
+            .registrations
+            .registration(token, class, now, timing);
         let limits = &self.config.limits;
         let busy = Reply::Busy {
             retry_after_ms: FULL_RETRY_MS,
         };
-        if self.table.room(&registration, limits.sessions) == Room::None {
-            self.registrations.refused.no_room += 1;
+        if self.sessions.table.room(&registration, limits.sessions) == Room::None {
+            self.sessions.registrations.refused.no_room += 1;
             return self.reply(asker, busy);
         }
         let entry = registration.entry();
@@ -169,8 +173,8 @@ impl Replica<'_> {
         if many || !self.primary.has_room(limits) {
             return self.reply_busy(asker);
         }
-        if !self.registrations.rates.take(class, now, limits) {
-            self.registrations.refused.too_often += 1;
+        if !self.sessions.registrations.rates.take(class, now, limits) {
+            self.sessions.registrations.refused.too_often += 1;
             return self.reply(asker, busy);
         }
         self.enqueue(entry);
@@ -180,7 +184,7 @@ impl Replica<'_> {
     /// for a reply: a session that stays is evicted when it is idle.
     pub(in crate::replica) fn on_close(&mut self, asker: Asker) {
         let level = self.machine.session_close_level();
-        let known = level.is_some_and(|level| self.epoch.level() >= level);
+        let known = level.is_some_and(|level| self.epoch().level() >= level);
         if !known || self.primary.turns_away() || !self.primary.has_room(&self.config.limits) {
             return;
         }
@@ -192,41 +196,15 @@ impl Replica<'_> {
         });
     }
 
-    pub(in crate::replica) fn execute_registration(
-        &mut self,
-        op: OpNumber,
-        entry: &Entry,
-        bounds: Bounds,
-    ) -> Reply {
-        let Some(mut registration) = Registration::of(entry) else {
-            return Reply::NoSession;
-        };
-        if !kept(Rule::EvictionByLog) {
-            let Registration { token, class, .. } = registration;
-            let (now, timing) = (self.now, &self.config.timing);
-            registration = self.registrations.registration(token, class, now, timing);
-        }
-        self.table.register(op, &registration, bounds)
-    }
-
     /// Whether the session is in the table and the token is its own. Otherwise the error is the
     /// answer to the client.
     pub(in crate::replica) fn session_is(&mut self, asker: Asker) -> Result<(), Reply> {
-        match self.table.token(asker.client) {
-            Some(token) if token == asker.token || !kept(Rule::TokenChecked) => Ok(()),
-            Some(_) => {
-                self.registrations.refused.wrong_token += 1;
-                Err(Reply::NoSession)
-            }
-            None if !kept(Rule::SessionNeeded) => Ok(()),
-            // An earlier view registered it, and this one hasn't executed that yet.
-            None if self.commit.0 < asker.client.0 && asker.client.0 <= self.log.op().0 => {
-                Err(self.busy())
-            }
-            None => {
-                self.registrations.refused.no_session += 1;
-                Err(Reply::NoSession)
-            }
+        let unexecuted = self.commit.0 + 1..=self.log.op().0;
+        let is_registered = unexecuted.contains(&asker.client.0);
+        match self.sessions.check(asker, is_registered) {
+            Ok(()) => Ok(()),
+            Err(Refusal::NotYet) => Err(self.busy()),
+            Err(Refusal::NoSession) => Err(Reply::NoSession),
         }
     }
 }

@@ -93,7 +93,7 @@ impl Replica<'_> {
     pub(in crate::replica) fn hello(&self) -> Hello {
         Hello {
             nonce: self.startup.first_start.nonce,
-            group: self.group,
+            group: self.membership.group,
             terms: self.terms(),
         }
     }
@@ -102,7 +102,7 @@ impl Replica<'_> {
     /// first epoch, and the state that the group begins with only at the first start.
     pub(in crate::replica) fn terms(&self) -> Terms {
         let terms = self.terms_with_addresses();
-        match self.epoch.number {
+        match self.epoch().number {
             0 if self.status == Status::Starting => self.startup.first_start.with_beginning(terms),
             0 => terms,
             _ => terms.without("replicas"),
@@ -136,7 +136,7 @@ impl Replica<'_> {
         let difference = difference.filter(|_| kept(Rule::SameTerms));
         let fits = difference.is_none();
         self.startup.meeting.answers[from.index()] = Some(Answer { view, difference });
-        if let Some((other, difference)) = self.startup.meeting.overruled_by(self.members) {
+        if let Some((other, difference)) = self.startup.meeting.overruled_by(self.members()) {
             self.out
                 .unfit(crate::Unfit::Settings(other, difference.clone()));
         }
@@ -164,7 +164,7 @@ impl Replica<'_> {
             || !self
                 .startup
                 .meeting
-                .has_enough(self.members, self.disk.resuming)
+                .has_enough(self.members(), self.disk.resuming)
         {
             return;
         }

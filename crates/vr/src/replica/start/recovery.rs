@@ -115,7 +115,7 @@ impl Replica<'_> {
         }
         self.startup.recovery.rounds = self.startup.recovery.rounds.saturating_add(1);
         let (nonce, promised) = (self.startup.recovery.nonce, self.promised);
-        if !self.members.is_alone() {
+        if !self.members().is_alone() {
             self.out.broadcast(Recovery { nonce, promised });
         }
         if self.too_many_recover() && !self.startup.recovery.warned {
@@ -134,7 +134,7 @@ impl Replica<'_> {
     /// Answers a replica that lost its log (section 4.3, step 2). Only a normal replica answers.
     pub(in crate::replica) fn on_recovery(&mut self, from: ReplicaId, question: Recovery) {
         let Recovery { nonce, promised } = question;
-        if self.status != Status::Normal || !self.members.votes() {
+        if self.status != Status::Normal || !self.members().votes() {
             return self.ignore_recovery();
         }
         if self.view < promised {
@@ -159,8 +159,8 @@ impl Replica<'_> {
 
     /// Whether the primary of a view said lately that it was recovering.
     pub(in crate::replica) fn recovering_primary(&self, view: View) -> bool {
-        let primary = self.members.primary(view);
-        self.members.is_other(primary) && self.recovering_lately(primary)
+        let primary = self.members().primary(view);
+        self.members().is_other(primary) && self.recovering_lately(primary)
     }
 
     /// A recovering replica takes nothing but the answers to its own questions (rule 5).
@@ -186,9 +186,9 @@ impl Replica<'_> {
     /// Fetches the log once the replies show from which replica.
     pub(in crate::replica) fn fetch_from_primary(&mut self) {
         if self.startup.meeting.over
-            && let Some((view, log)) = self.startup.recovery.source(self.members, self.promised)
+            && let Some((view, log)) = self.startup.recovery.source(self.members(), self.promised)
         {
-            let primary = self.members.primary(view);
+            let primary = self.members().primary(view);
             self.begin_transfer(Purpose::Recover, primary, view, Some(log));
         }
     }
@@ -197,25 +197,25 @@ impl Replica<'_> {
     /// (section 4.3, step 3).
     pub(in crate::replica) fn recovered(&mut self, view: View) {
         self.promise(view);
-        self.lag.fall_behind();
+        self.backup.lag.fall_behind();
         self.adaptive.flag.learn_end(self.log.op());
-        self.startup.recovery = Recovering::new(self.members);
+        self.startup.recovery = Recovering::new(self.members());
         self.follow(view);
     }
 
     /// Whether more than f replicas are known to be without state. Then none of them can finish its
     /// recovery.
     fn too_many_recover(&self) -> bool {
-        let voters = self.members.voters();
+        let voters = self.members().voters();
         let others = voters.filter(|it| self.recovering_lately(*it)).count();
-        let own = usize::from(self.members.votes());
-        self.startup.recovery.rounds > PATIENT_ROUNDS && others + own > self.members.faults()
+        let own = usize::from(self.members().votes());
+        self.startup.recovery.rounds > PATIENT_ROUNDS && others + own > self.members().faults()
     }
 
     pub(in crate::replica) fn recovery_reason(&self) -> String {
         let promised = self.promised;
         let answers = self.startup.recovery.responses.iter().flatten().count();
-        let needed = self.members.faults() + 1;
+        let needed = self.members().faults() + 1;
         if self.fetcher.transfer.is_some() {
             return String::from("recovering: fetching the state");
         }

@@ -169,7 +169,7 @@ impl Replica<'_> {
 
     /// The log after the commit number.
     pub(in crate::replica) fn tail(&self) -> Tail {
-        let successor = self.successor.as_deref();
+        let successor = self.membership.next().map(Arc::as_ref);
         let entries = self.log.after(self.commit);
         Tail {
             entries: if kept(Rule::SavedStateHasLog) {
@@ -177,7 +177,7 @@ impl Replica<'_> {
             } else {
                 Vec::new()
             },
-            levels: self.epoch.levels.clone(),
+            levels: self.epoch().levels.clone(),
             last_normal: self.last_normal,
             successor: successor.map(|next| (next.clone(), next.incarnations.clone())),
         }
@@ -192,7 +192,7 @@ impl Replica<'_> {
         let theirs = Epoch {
             number: u32::MAX - 1,
             levels: tail.levels,
-            ..Epoch::clone(&self.epoch)
+            ..Epoch::clone(self.epoch())
         };
         let (level, own) = (theirs.level(), self.machine.level());
         if level > own {
@@ -200,12 +200,13 @@ impl Replica<'_> {
                 "the saved state has operations of level {level}, and this replica knows those up to level {own}"
             )));
         }
-        let epoch = core::mem::replace(&mut self.epoch, Arc::new(theirs));
+        let epoch = self.membership.begin(Arc::new(theirs));
         let durability = core::mem::replace(&mut self.config.durability, Durability::Memory);
         self.append(tail.entries);
-        self.learned_commit = self.log.op();
+        self.execution.learn(self.log.op());
         self.execute();
-        (self.epoch, self.config.durability) = (epoch, durability);
+        self.membership.begin(epoch);
+        self.config.durability = durability;
         self.log = Log::starting_after(self.commit, self.log.digest());
         self.disk.restarted_after(self.commit);
         self.checkpoints.count_from(self.commit);

@@ -33,7 +33,7 @@ impl Replica<'_> {
 
     /// Whether the next ops are on their way. A heartbeat overtakes them.
     pub(in crate::replica) fn next_ops_arrive(&self) -> bool {
-        self.early.is_empty()
-            && self.is_arriving(self.members.primary(self.view), Arriving::Prepare)
+        self.backup.early.is_empty()
+            && self.is_arriving(self.members().primary(self.view), Arriving::Prepare)
     }
 }

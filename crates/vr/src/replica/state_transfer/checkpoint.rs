@@ -162,7 +162,7 @@ impl Replica<'_> {
         self.checkpoints.count_from(self.commit);
         // A checkpoint doesn't show that its op ended an epoch. A replica that started from it would
         // continue that epoch.
-        if self.successor.is_none() {
+        if self.membership.next().is_none() {
             self.write_checkpoint(write);
         }
         self.trim_log();
@@ -172,8 +172,8 @@ impl Replica<'_> {
     /// Takes a checkpoint at the commit number, and keeps it as the latest.
     pub(in crate::replica) fn keep_checkpoint(&mut self) {
         let latest = self.checkpoint_of_now();
-        self.aging.state_bytes = latest.length();
-        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        self.retention.state_bytes = latest.length();
+        let fetches = Fetches::of(&self.peers, self.members(), self.now, &self.config.timing);
         self.checkpoints.keep(latest, |op| fetches.has(op));
     }
 
@@ -187,7 +187,7 @@ impl Replica<'_> {
             self.commit,
             log_digest,
             self.clock,
-            self.table.snapshot(),
+            self.sessions.table.snapshot(),
             self.machine.snapshot(),
         )
     }
@@ -249,12 +249,12 @@ impl Replica<'_> {
         self.log = Log::starting_after(checkpoint.op, checkpoint.log_digest);
         self.disk.restarted_after(checkpoint.op);
         if checkpoint.op < self.commit {
-            self.learned_commit = checkpoint.op;
+            self.execution.forget_after(checkpoint.op);
             self.floor.2 = checkpoint.op;
         }
         self.commit = checkpoint.op;
-        self.learned_commit = self.learned_commit.max(checkpoint.op);
-        self.aging.state_bytes = checkpoint.length();
+        self.execution.learn(checkpoint.op);
+        self.retention.state_bytes = checkpoint.length();
         self.checkpoints.install(checkpoint);
         Ok(())
     }
@@ -273,7 +273,7 @@ impl Replica<'_> {
         let table = ClientTable::try_from(sessions)?;
         self.machine.restore(state.clone())?;
         if kept(Rule::TableInCheckpoint) {
-            self.table = table;
+            self.sessions.table = table;
         }
         self.clock = clock;
         Ok(())
@@ -325,6 +325,21 @@ fn same_version(bytes: &[u8]) -> Result<(), RestoreError> {
         Some(version) => Err(RestoreError(alloc::format!(
             "the checkpoint is of version {version}, and this release reads version {VERSION} to version {VERSION_WITH_LOSSES} only"
         ))),
+    }
+}
+
+#[cfg(test)]
+impl Checkpoint {
+    /// A checkpoint at op 7, whose state is 100 bytes.
+    pub(in crate::replica) fn example() -> Checkpoint {
+        let state = AnySnapshot::new((0..100).collect::<Vec<u8>>());
+        Checkpoint::new(
+            OpNumber(7),
+            Digest(1),
+            LogClock::default(),
+            Sessions::default(),
+            state,
+        )
     }
 }
 

@@ -55,11 +55,8 @@ impl Fetcher {
         let Some(transfer) = self.transfer.take() else {
             return;
         };
-        let whole = transfer.checkpoint.map(|checkpoint| Partial {
-            total: checkpoint.length(),
-            checkpoint,
-        });
-        if let Some(remainder) = transfer.partial.or(whole) {
+        let whole = transfer.checkpoint.map(Partial::whole);
+        if let Some(remainder) = transfer.download.partial.or(whole) {
             self.remainder = Some(remainder);
         }
     }
@@ -71,10 +68,15 @@ impl Fetcher {
         self.obstacle = None;
     }
 
-    /// Whether a message is a reply to the open transfer.
-    pub(super) fn expects(&self, from: ReplicaId, view: View, nonce: Nonce) -> bool {
-        let transfer = self.transfer.as_ref();
-        transfer.is_some_and(|open| (open.from, open.view, open.nonce) == (from, view, nonce))
+    /// The open transfer, if a message with these fields is a reply to it.
+    pub(super) fn awaiting(
+        &mut self,
+        from: ReplicaId,
+        view: View,
+        nonce: Nonce,
+    ) -> Option<&mut Transfer> {
+        let transfer = self.transfer.as_mut();
+        transfer.filter(|open| (open.from, open.view, open.nonce) == (from, view, nonce))
     }
 
     /// Whether state is being fetched from a source that replies.
@@ -86,8 +88,8 @@ impl Fetcher {
     /// The source of the checkpoint that is being fetched, its bytes that are here, and all of them.
     pub(super) fn fetched_bytes(&self) -> Option<(ReplicaId, u64, u64)> {
         let transfer = self.transfer.as_ref()?;
-        let partial = transfer.partial.as_ref()?;
-        Some((transfer.from, partial.here(), partial.total))
+        let partial = transfer.download.partial.as_ref()?;
+        Some((transfer.from, partial.here(), partial.total()))
     }
 
     /// The first reply of a transfer shows the round trip. Later ones may have been sent ahead.
@@ -180,7 +182,7 @@ impl Fetcher {
         if let Some(transfer) = &mut self.transfer {
             transfer.again_at = again_at;
             transfer.attempts = 0;
-            transfer.steady = (0, 0);
+            transfer.download.forget_time();
             transfer.timed_since = None;
             transfer.repeated_at = None;
         }

@@ -1,6 +1,7 @@
 //! When the next checkpoint is due, and which ones stay in memory (protocol.md, rule 14).
 
 use super::checkpoint::Checkpoint;
+use super::reader::Exported;
 use crate::config::Limits;
 use crate::ids::OpNumber;
 
@@ -15,6 +16,8 @@ pub(in crate::replica) struct Checkpoints {
     latest: Option<Checkpoint>,
     /// An earlier one that a peer is fetching. The log reaches back to it.
     pinned: Option<Checkpoint>,
+    /// The one that a tool reads for a backup file. It needs no log.
+    pub(in crate::replica) exported: Exported,
     /// The op at which a checkpoint was last due, or restored.
     last_due: OpNumber,
     /// The bytes of the entries that were executed since then.

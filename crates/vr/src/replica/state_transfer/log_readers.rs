@@ -113,7 +113,7 @@ impl Replica<'_> {
         if !self.has_state() {
             return GroupReply::NotYet("this replica has no state yet".into());
         }
-        self.readers.log.on_request(reader, durable, self.now);
+        self.retention.readers.on_request(reader, durable, self.now);
         let not_yet = self.await_stable(self.commit);
         let op = self.stable_commit();
         let Some(digest) = self.log.digest_at(op) else {
@@ -121,7 +121,7 @@ impl Replica<'_> {
         };
         let leads = self.is_serving_primary() && self.led_lately();
         GroupReply::Log(LogReply {
-            epoch: self.epoch.number,
+            epoch: self.epoch().number,
             base: self.log.base(),
             commit: LogEnd { op, digest },
             primary_op: leads.then(|| self.log.op()),
@@ -135,7 +135,7 @@ impl Replica<'_> {
             let echo = self.peers[voter.index()].echo;
             echo.0 > 0 && self.primary.numbers_since.plus(echo.0).plus(LATELY) > self.now
         };
-        let others = self.others().filter(|it| self.members.is_voter(*it));
+        let others = self.others().filter(|it| self.members().is_voter(*it));
         others.filter(has_echoed).count() >= self.support()
     }
 
@@ -152,7 +152,7 @@ impl Replica<'_> {
         Some(LogChunk {
             after,
             end: end_at(OpNumber(after.op.0 + entries.len() as u64))?,
-            levels: self.epoch.levels.clone(),
+            levels: self.epoch().levels.clone(),
             entries: crate::epoch::encode_shared(&entries),
         })
     }
@@ -160,7 +160,7 @@ impl Replica<'_> {
     /// The lowest op after which a reader still needs the log.
     #[must_use]
     pub fn archived_to(&self) -> Option<OpNumber> {
-        self.readers.log.needed_after(self.now)
+        self.retention.readers.needed_after(self.now)
     }
 }
 

@@ -1,5 +1,7 @@
 //! How much executed log a replica keeps in memory and on disk (protocol.md, rule 14).
 
+use super::log_readers::LogReaders;
+use crate::config::{Limits, Timing};
 use crate::effect::Write;
 use crate::ids::{OpNumber, Time};
 use crate::replica::Replica;
@@ -32,14 +34,32 @@ pub struct LogBounds {
     pub takes_xxh3: bool,
 }
 
-/// Finds the entries that were executed a while ago.
-#[derive(Clone, Copy, Debug, Default, Hash)]
-pub(in crate::replica) struct Aging {
+/// The state by which a replica decides how much executed log it keeps, besides its peers' needs.
+#[derive(Clone, Debug, Default, Hash)]
+pub(in crate::replica) struct Retention {
     /// At this time the ops up to `old` are old.
     at: Time,
     old: OpNumber,
     /// The bytes of the state at the last checkpoint or digest.
     pub(in crate::replica) state_bytes: u64,
+    pub(super) readers: LogReaders,
+}
+
+impl Retention {
+    /// The bytes of old entries that stay.
+    fn old_bytes(&self, limits: &Limits) -> usize {
+        let of_state = usize::try_from(self.state_bytes / OLD_OF_STATE).unwrap_or(usize::MAX);
+        of_state.max(limits.checkpoint_bytes / OLD_OF_LIMIT)
+    }
+
+    /// The last op that has become old, at most once in a period. The ops up to `commit` are old a period later.
+    fn age(&mut self, now: Time, commit: OpNumber, timing: &Timing) -> Option<OpNumber> {
+        if now < self.at {
+            return None;
+        }
+        self.at = now.plus(timing.starved.min(OLD_AFTER));
+        Some(core::mem::replace(&mut self.old, commit))
+    }
 }
 
 impl Replica<'_> {
@@ -83,7 +103,7 @@ impl Replica<'_> {
     /// A checkpoint at the commit number, for a disk that needs the room of its log. `None`: not now.
     #[must_use]
     pub fn checkpoint_for_disk(&mut self) -> Option<StoredCheckpoint> {
-        let is_settled = self.status == Status::Normal && self.successor.is_none();
+        let is_settled = self.status == Status::Normal && self.membership.next().is_none();
         if self.on_disk() && is_settled {
             self.offer_checkpoint()
         } else {
@@ -101,11 +121,11 @@ impl Replica<'_> {
     /// [`Write::Enter`] of the log after it. `None` without a state, and between two epochs.
     #[must_use]
     pub fn log_for_disk(&mut self) -> Option<(Option<StoredCheckpoint>, Write)> {
-        if !self.has_state() || self.successor.is_some() {
+        if !self.has_state() || self.membership.next().is_some() {
             return None;
         }
         let log = Write::Enter {
-            group: self.group,
+            group: self.membership.group,
             view: self.last_normal,
             after: self.commit,
             digest_after: self.log.digest_at(self.commit)?,
@@ -146,20 +166,22 @@ impl Replica<'_> {
 
     /// Drops entries that have been executed for a while.
     pub(in crate::replica) fn trim_old(&mut self) {
-        let least = self.config.limits.checkpoint_bytes / OLD_OF_LIMIT;
-        let of_state = usize::try_from(self.aging.state_bytes / OLD_OF_STATE);
-        let kept = of_state.unwrap_or(usize::MAX).max(least);
-        if self.status != Status::Normal || self.log.bytes() <= kept || self.now < self.aging.at {
+        let kept = self.retention.old_bytes(&self.config.limits);
+        if self.status != Status::Normal || self.log.bytes() <= kept {
             return;
         }
+        let Some(old) = self
+            .retention
+            .age(self.now, self.commit, &self.config.timing)
+        else {
+            return;
+        };
         // A primary keeps what a backup lacks, since that one would need the whole state otherwise.
         let others = self.others().filter(|_| self.is_primary());
         let acked = others.map(|other| self.peers[other.index()].acked);
         let followed = acked.filter(|op| *op > OpNumber(0) && *op >= self.log.base());
-        let end = followed.fold(self.aging.old.min(self.durable()), Ord::min);
+        let end = followed.fold(old.min(self.durable()), Ord::min);
         self.trim_unneeded(end, kept);
-        self.aging.at = self.now.plus(self.config.timing.starved.min(OLD_AFTER));
-        self.aging.old = self.commit;
     }
 
     /// Drops entries up to `end` that no peer is fetching, while the executed ones have more bytes than `kept`.
@@ -187,5 +209,34 @@ impl Replica<'_> {
         }
         self.log.trim(base);
         self.checkpoints.drop_before(base);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_op_is_old_one_period_after_it_was_seen_executed() {
+        let timing = Timing {
+            starved: 10,
+            ..Timing::default()
+        };
+        let mut retention = Retention::default();
+        let mut age = |now| Some(retention.age(Time(now), OpNumber(now), &timing)?.0);
+        let old = [1, 10, 11, 30].map(&mut age);
+        assert_eq!(old, [Some(0), None, Some(1), Some(11)]);
+    }
+
+    #[test]
+    fn a_large_state_keeps_more_old_entries() {
+        let limits = Limits {
+            checkpoint_bytes: 6400,
+            ..Limits::default()
+        };
+        let mut retention = Retention::default();
+        assert_eq!(retention.old_bytes(&limits), 100);
+        retention.state_bytes = 32_000;
+        assert_eq!(retention.old_bytes(&limits), 1000);
     }
 }

@@ -143,7 +143,7 @@ impl<'a> Fetches<'a> {
 impl Replica<'_> {
     /// The peers that fetch state or may be installing it, and their requests.
     fn fetches(&self) -> impl Iterator<Item = (ReplicaId, Question)> + use<'_> {
-        Fetches::of(&self.peers, self.members, self.now, &self.config.timing).each(true)
+        Fetches::of(&self.peers, self.members(), self.now, &self.config.timing).each(true)
     }
 
     /// How many bytes the answer may have. The answer to a repeated question fits one packet, and
@@ -219,13 +219,13 @@ impl Replica<'_> {
 
     /// Drops the checkpoints that no peer makes progress in fetching.
     pub(in crate::replica) fn release_checkpoints(&mut self) {
-        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        let fetches = Fetches::of(&self.peers, self.members(), self.now, &self.config.timing);
         self.checkpoints.release(|op| fetches.has(op));
     }
 
     /// Drops the pinned checkpoint when no peer makes progress in fetching it.
     pub(in crate::replica) fn release_pinned(&mut self) {
-        let fetches = Fetches::of(&self.peers, self.members, self.now, &self.config.timing);
+        let fetches = Fetches::of(&self.peers, self.members(), self.now, &self.config.timing);
         self.checkpoints.release_pinned(|op| fetches.has(op));
     }
 
@@ -305,7 +305,7 @@ impl Replica<'_> {
 
     fn shows_state_of(&self, view: View, to: ReplicaId) -> bool {
         let announced = self.status == Status::ViewChange && self.view_change.announced;
-        let announced = announced && to == self.members.primary(view);
+        let announced = announced && to == self.members().primary(view);
         view == self.view && (self.status == Status::Normal || announced)
     }
 
@@ -334,7 +334,7 @@ impl Replica<'_> {
         nonce: Nonce,
         wanted: Option<(OpNumber, u64)>,
     ) {
-        if self.successor.is_some() {
+        if self.membership.next().is_some() {
             // It would hide the epoch's end. The peer gets the next epoch first, and asks again.
             return;
         }

@@ -21,32 +21,66 @@ pub const SENT_AWAY: usize = 1024;
 #[derive(Clone, Debug, Default, Hash)]
 pub(in crate::replica) struct SentAway(VecDeque<(Time, Asker)>);
 
+impl SentAway {
+    fn remember(&mut self, now: Time, asker: Asker) {
+        if self.0.len() == SENT_AWAY {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, asker));
+    }
+
+    /// Forgets all, and returns each client's latest request of the last `timeout` nanoseconds. A client that asked
+    /// longer ago has asked again since, here or elsewhere, or waits no more.
+    fn take_recent(&mut self, now: Time, timeout: u64) -> impl Iterator<Item = Asker> + use<> {
+        let mut clients = BTreeSet::new();
+        let latest_first = core::mem::take(&mut self.0).into_iter().rev();
+        latest_first
+            .take_while(move |(at, _)| at.plus(timeout) > now)
+            .map(|(_, asker)| asker)
+            .filter(move |asker| clients.insert((asker.client, asker.token)))
+    }
+}
+
 impl Replica<'_> {
     /// Tells a client to ask elsewhere, and remembers it.
     pub(in crate::replica) fn send_away(&mut self, asker: Asker, reply: Reply) {
-        let SentAway(asked) = &mut self.sent_away;
-        if asked.len() == SENT_AWAY {
-            asked.pop_front();
-        }
-        asked.push_back((self.now, asker));
+        self.sessions.sent_away.remember(self.now, asker);
         self.reply(asker, reply);
     }
 
-    /// This replica leads now, and tells each client that it sent away lately to come back, once. A
-    /// client that asked longer ago has asked again since, here or elsewhere, or waits no more.
+    /// This replica leads now, and tells each client that it sent away lately to come back, once.
     pub(in crate::replica) fn call_back(&mut self) {
-        let asked = core::mem::take(&mut self.sent_away.0);
-        if !kept(Rule::ClientsCalledBack) {
-            return;
+        let timeout = self.config.timing.view_change;
+        let recent = self.sessions.sent_away.take_recent(self.now, timeout);
+        for asker in recent.filter(|_| kept(Rule::ClientsCalledBack)) {
+            self.reply(asker, Reply::NotPrimary);
         }
-        let (now, patience) = (self.now, self.config.timing.view_change);
-        let lately = asked.into_iter().rev();
-        let lately = lately.take_while(|(at, _)| at.plus(patience) > now);
-        let mut told = BTreeSet::new();
-        for (_, asker) in lately {
-            if told.insert((asker.client, asker.token)) {
-                self.reply(asker, Reply::NotPrimary);
-            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::ids::{ClientId, RequestNumber, Token};
+
+    #[test]
+    fn each_recent_client_is_called_once_for_its_latest_request() {
+        let mut sent_away = SentAway::default();
+        for (at, client) in [(0, 1), (1, 2), (2, 3), (3, 2)] {
+            let asker = Asker {
+                client: ClientId(client),
+                token: Token(0),
+                request: RequestNumber(at),
+            };
+            sent_away.remember(Time(at), asker);
         }
+        let called = sent_away.take_recent(Time(10), 10);
+        let called: Vec<_> = called
+            .map(|asker| (asker.request.0, asker.client.0))
+            .collect();
+        assert_eq!(called, [(3, 2), (2, 3)]);
+        assert_eq!(sent_away.take_recent(Time(10), 10).count(), 0);
     }
 }
