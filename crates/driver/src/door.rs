@@ -69,7 +69,7 @@ pub struct Door {
     /// Whether a request to list a member at an address has to come from that address's host.
     checks_moves: bool,
     /// The latest authentic message that was refused for its source.
-    outsider: Option<(SocketAddr, Envelope)>,
+    outsider: Option<members::Outsider>,
     /// The replicas that get what goes to all.
     others: Vec<ReplicaId>,
     /// This replica's address, and then theirs.
@@ -307,7 +307,7 @@ impl Door {
                 ),
             },
         };
-        self.admit(&envelope, &packet, source)?;
+        self.admit(&envelope, &packet, source, encrypts)?;
         let packs = envelope.flags & FLAG_PACKS;
         // A request without a key passes with any of the group's.
         let is_encrypted = encrypts && client != 0;
@@ -526,7 +526,8 @@ impl Door {
 
     /// Encodes a message for other replicas, in place of what is in `out`.
     pub fn encode_message(&self, flags: u8, message: &Message, out: &mut Vec<u8>) {
-        self.keyring.encode(&self.envelope(flags), message, out);
+        let encrypts = self.encryption() != Encryption::Off;
+        (self.keyring).encode(&self.envelope(flags), message, encrypts, out);
     }
 
     /// The same in segments that share its ops. `None`: it has to be in one buffer, as for a key.

@@ -108,8 +108,14 @@ impl Keyring {
         }
     }
 
-    pub(super) fn encode(&self, envelope: &Envelope, message: &Message, out: &mut Vec<u8>) {
-        match self.sending() {
+    pub(super) fn encode(
+        &self,
+        envelope: &Envelope,
+        message: &Message,
+        encrypts: bool,
+        out: &mut Vec<u8>,
+    ) {
+        match self.ciphers[0].as_ref().filter(|_| encrypts) {
             None => encode_message(envelope, &self.keys.own, message, out),
             Some(cipher) => {
                 write_message(envelope, message, out);

@@ -6,8 +6,16 @@ use electrode_vr::{Epoch, GroupId, Members, Message, ReplicaId, Time};
 use electrode_wire::admission::{Refusal, admit};
 use electrode_wire::{Envelope, Packet};
 
-use super::Door;
 use super::roster::is_same;
+use super::{Door, Encryption};
+
+/// The sender of an authentic message, which isn't a member at its address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outsider {
+    pub(crate) source: SocketAddr,
+    pub(crate) envelope: Envelope,
+    encrypts: bool,
+}
 
 impl Door {
     /// The group has other members from now on.
@@ -50,9 +58,17 @@ impl Door {
         self.roster.is_as_listed()
     }
 
-    /// The source and envelope of the latest authentic message that was refused for its source.
-    pub(crate) fn take_outsider(&mut self) -> Option<(SocketAddr, Envelope)> {
+    /// The sender of the latest authentic message that was refused for its source.
+    pub(crate) fn take_outsider(&mut self) -> Option<Outsider> {
         self.outsider.take()
+    }
+
+    /// Encodes a reply to it. One that encrypts may take no cleartext, and unlike a member it doesn't make the group encrypt.
+    pub(crate) fn encode_for(&self, outsider: &Outsider, reply: &Message) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let encrypts = outsider.encrypts || self.encryption() != Encryption::Off;
+        (self.keyring).encode(&self.envelope(0), reply, encrypts, &mut bytes);
+        bytes
     }
 
     /// Whether an authentic packet may reach the core.
@@ -61,6 +77,7 @@ impl Door {
         envelope: &Envelope,
         packet: &Packet,
         source: SocketAddr,
+        encrypts: bool,
     ) -> Result<(), Refusal> {
         let Packet::Message(message) = packet else {
             return admit(
@@ -88,7 +105,11 @@ impl Door {
             if self.is_invitation(message, ReplicaId(sender), source) {
                 return Ok(());
             }
-            self.outsider = Some((source, *envelope));
+            self.outsider = Some(Outsider {
+                source,
+                envelope: *envelope,
+                encrypts,
+            });
         }
         admitted
     }

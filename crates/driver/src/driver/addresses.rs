@@ -62,9 +62,10 @@ impl Driver<'_> {
                 self.give_addresses();
             }
         }
-        let Some((source, envelope)) = self.door.take_outsider() else {
+        let Some(outsider) = self.door.take_outsider() else {
             return;
         };
+        let envelope = outsider.envelope;
         self.core.note_outsider(envelope.group, envelope.epoch);
         // Behind a closed gate the core's epoch may not be durable.
         if self.gate.is_some() || self.now < self.next_outsider {
@@ -72,9 +73,8 @@ impl Driver<'_> {
         }
         if let Some(reply) = self.core.reply_to_outsider(envelope.group, envelope.epoch) {
             self.next_outsider = self.now.plus(OUTSIDERS_EVERY);
-            let mut bytes = Vec::new();
-            self.door.encode_message(0, &reply, &mut bytes);
-            system.answer(&mut self.door, source, bytes);
+            let bytes = self.door.encode_for(&outsider, &reply);
+            system.answer(&mut self.door, outsider.source, bytes);
         }
     }
 

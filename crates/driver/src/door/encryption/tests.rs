@@ -100,6 +100,23 @@ fn a_replica_follows_a_peer_that_encrypts_and_nothing_turns_it_back() {
 }
 
 #[test]
+fn an_outsider_can_read_its_reply_whichever_side_encrypts() {
+    let message = Message::Prepare(prepare());
+    for (outsider_encrypts, member_encrypts) in [(false, false), (true, false), (true, true)] {
+        let mut removed = door(0, outsider_encrypts);
+        let mut member = door(1, member_encrypts);
+        let before = member.encryption();
+        let sent = encoded(&removed, &message);
+        assert!(member.open(&sent, Some(address(9))).is_err());
+        let outsider = member.take_outsider().unwrap();
+        let reply = member.encode_for(&outsider, &message);
+        assert_eq!(shows_text(&reply), !outsider_encrypts);
+        assert!(removed.open(&reply, Some(address(1))).is_ok());
+        assert_eq!(member.encryption(), before);
+    }
+}
+
+#[test]
 fn a_body_in_cleartext_is_refused_with_the_check_of_an_encrypted_one() {
     let (primary, mut backup) = (door(0, true), door(1, true));
     let (key, mut bytes) = (primary.signing_keys().own, Vec::new());
