@@ -570,8 +570,13 @@ impl Replica<'_> {
                 continue;
             }
             if last > self.log.op() && self.is_saturated() {
-                self.disk.refused = (self.disk.refused).saturating_add(self.disk_is_full().into());
                 self.disk.owed = true;
+                if held.transferred {
+                    // Its source has sent later chunks, and wouldn't send this one again before a timeout.
+                    self.hold_early(held);
+                    break;
+                }
+                self.disk.refused = (self.disk.refused).saturating_add(self.disk_is_full().into());
                 self.ignore_prepare();
                 continue;
             }

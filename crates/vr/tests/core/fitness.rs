@@ -149,6 +149,30 @@ fn a_backup_takes_no_more_than_may_wait_for_its_disk() {
 }
 
 #[test]
+fn a_backup_holds_the_chunks_that_were_sent_ahead_until_its_disk_has_room() {
+    let mut settings = on_disk(1);
+    settings.limits.undurable_ops = 2;
+    let mut backup = Bench::normal(settings);
+    let log = entries(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
+    let (nonce, _) = asked_state(&backup.hear(0, commit(0, 9)));
+    for after in [0, 3, 6] {
+        let mut message = new_state(0, nonce, after, &log, 9);
+        if let Message::NewState(chunk) = &mut message {
+            chunk.entries.truncate(3);
+        }
+        backup.hear(0, message);
+    }
+    for op in [3, 6] {
+        backup.flush();
+        assert_eq!(backup.shows().op, OpNumber(op));
+        persisted(&mut backup, op);
+    }
+    backup.flush();
+    assert_eq!(backup.shows().op, OpNumber(9));
+    assert_eq!(backup.shows().refused_by_disk, 0);
+}
+
+#[test]
 fn a_primary_orders_no_more_than_may_wait_for_its_disk() {
     let mut settings = on_disk(0);
     settings.limits.undurable_ops = 2;
