@@ -23,6 +23,7 @@ pub(crate) mod log_readers;
 pub(super) mod pacing;
 pub(super) mod reader;
 pub(crate) mod retention;
+mod retry;
 mod staged;
 pub(super) mod state_source;
 
@@ -80,10 +81,6 @@ pub(super) struct Transfer {
     commit: OpNumber,
     attempts: u32,
     pub(super) again_at: Time,
-    /// When the open question was first asked, if its answer is to show the round trip.
-    timed_since: Option<Time>,
-    /// When the open question was last repeated.
-    repeated_at: Option<Time>,
 }
 
 /// Says that a replica shows a checkpoint that can't be restored.
@@ -144,9 +141,10 @@ impl Replica<'_> {
         view: View,
         target: Option<LogEnd>,
     ) {
-        let retry = self.fetcher.request_timeout(&self.config.timing);
+        let retry = self.fetcher.retry.timeout(&self.config.timing);
         let catches_up = purpose == Purpose::CatchUp;
         self.fetcher.abandon();
+        self.fetcher.retry.begin(self.now);
         if !kept(Rule::AskingTruncatesNothing) && !catches_up {
             self.log.truncate(self.commit);
         }
@@ -169,8 +167,6 @@ impl Replica<'_> {
             target,
             commit: OpNumber(0),
             attempts: 0,
-            timed_since: Some(self.now),
-            repeated_at: None,
             again_at: self.now.plus(self.jittered(retry)),
         };
         let commit = self.commit;
@@ -222,7 +218,7 @@ impl Replica<'_> {
 
     /// The question is asked again if no answer comes from now on. Returns the sign of life for it.
     fn await_answer(&mut self) -> LifeSign {
-        let retry = self.fetcher.request_timeout(&self.config.timing);
+        let retry = self.fetcher.retry.timeout(&self.config.timing);
         let again_at = self.now.plus(self.jittered(retry));
         if let Some(transfer) = &mut self.fetcher.transfer {
             transfer.again_at = again_at;
@@ -258,7 +254,7 @@ impl Replica<'_> {
             return;
         };
         transfer.attempts += 1;
-        transfer.repeated_at = Some(self.now);
+        self.fetcher.retry.on_repeated(self.now);
         if transfer.from_backup && transfer.attempts >= BACKUP_ATTEMPTS {
             transfer.from = self.membership.members().primary(transfer.view);
         }

@@ -1,4 +1,4 @@
-//! When a request for state is repeated (protocol.md, rule 44).
+//! Bytes that arrive on a stream are progress (protocol.md, rule 44).
 //!
 //! On a narrow or long link one message takes longer than a timeout. A request that is repeated meanwhile would only add to it.
 

@@ -65,7 +65,7 @@ impl Replica<'_> {
             || transfer.has_whole(chunk.op);
         let partial = transfer.download.partial.as_ref();
         if partial.is_none_or(|partial| partial.here() == chunk.offset) {
-            self.fetcher.time_reply(self.now, &self.config.timing);
+            self.fetcher.retry.on_reply(self.now, &self.config.timing);
         }
         if is_late {
             return self.ignore_checkpoint_chunk();

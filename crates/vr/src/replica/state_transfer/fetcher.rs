@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 
+use super::retry::Retry;
 use super::{MAX_ATTEMPTS, Partial, Transfer};
 use crate::config::Timing;
 use crate::ids::{Nonce, OpNumber, ReplicaId, Time, View};
@@ -45,8 +46,7 @@ pub(in crate::replica) struct Fetcher {
     pub(super) remainder: Option<Partial>,
     obstacle: Option<Obstacle>,
     progress: Option<Progress>,
-    /// The nanoseconds until the first reply of the last transfer.
-    round_trip: u64,
+    pub(super) retry: Retry,
 }
 
 impl Fetcher {
@@ -90,32 +90,6 @@ impl Fetcher {
         let transfer = self.transfer.as_ref()?;
         let partial = transfer.download.partial.as_ref()?;
         Some((transfer.from, partial.here(), partial.total()))
-    }
-
-    /// The first reply of a transfer shows the round trip. Later ones may have been sent ahead.
-    /// The reply to a repeated request may be late by a loss, so the next request is timed too.
-    ///
-    /// A reply that follows a repetition by less than the round trip is to the earlier request, so the timeout
-    /// was too short. For example, a long reply takes a stream, which is slower than the datagram that was timed.
-    pub(super) fn time_reply(&mut self, now: Time, timing: &Timing) {
-        let Some(transfer) = &mut self.transfer else {
-            return;
-        };
-        let known = self.round_trip;
-        let was_needless =
-            (transfer.repeated_at.take()).is_some_and(|at| now < at.plus(known * 3 / 4));
-        let next = (transfer.attempts > 0 && !was_needless).then_some(now);
-        let sample = match core::mem::replace(&mut transfer.timed_since, next) {
-            _ if was_needless => 2 * known,
-            Some(asked) => now.0.saturating_sub(asked.0),
-            None => return,
-        };
-        self.round_trip = sample.min(timing.view_change.saturating_mul(2));
-    }
-
-    /// After so many nanoseconds a request for state is repeated. Its source takes that for a loss, and sends less.
-    pub(super) fn request_timeout(&self, timing: &Timing) -> u64 {
-        timing.retry.max(self.round_trip * 3 / 2)
     }
 
     /// The fetched state was of no use, for this reason. Returns the nanoseconds until it is fetched
@@ -178,13 +152,11 @@ impl Fetcher {
     pub(in crate::replica) fn forget_time(&mut self, again_at: Time) {
         self.obstacle = None;
         self.progress = None;
-        self.round_trip = 0;
+        self.retry = Retry::default();
         if let Some(transfer) = &mut self.transfer {
             transfer.again_at = again_at;
             transfer.attempts = 0;
             transfer.download.forget_time();
-            transfer.timed_since = None;
-            transfer.repeated_at = None;
         }
     }
 }

@@ -31,7 +31,7 @@ impl Replica<'_> {
         let is_next = chunk.after.op == end.op && transfer.download.partial.is_none();
         let follows_own_log = transfer.staged.entries().is_empty() && transfer.checkpoint.is_none();
         if chunk.after.op == end.op {
-            self.fetcher.time_reply(self.now, &self.config.timing);
+            self.fetcher.retry.on_reply(self.now, &self.config.timing);
         }
         if catches_up {
             self.take_catch_up_chunk(from, chunk);
