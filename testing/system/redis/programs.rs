@@ -1,6 +1,7 @@
 //! Programs written for Redis, unmodified. `cargo xtask test` installs the versions that
 //! `programs/requirements.txt` and `programs/package.json` pin.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -10,6 +11,7 @@ use electrode_testkit::require;
 use super::debian;
 use super::harness::Group;
 use super::jobs::{Worker, acknowledged_through_a_failover, succeeds, work_through_a_failover};
+use crate::Running;
 use crate::setup::{self, Part};
 
 pub(super) fn installed() -> PathBuf {
@@ -117,6 +119,36 @@ fn bullmq_executes_every_acknowledged_job_when_the_primary_is_killed() {
     if are_installed() {
         loses_no_job("bullmq_jobs.js", Worker::AtPrimary);
     }
+}
+
+#[test]
+fn bullmq_executes_each_job_once_through_rolling_restarts() {
+    if setup::skips(&[Part::Shards], "the program connects to one server") || !are_installed() {
+        return;
+    }
+    setup::leave_out(
+        &[Part::Tls, Part::Users, Part::Roles],
+        "each worker stays with one replica, of which it takes only the address",
+    );
+    let mut group = Group::start();
+    let output = tempfile::NamedTempFile::new().unwrap();
+    let mut command = program("bullmq_restarts.js");
+    command.args(group.addresses.urls()).stdin(Stdio::piped());
+    let mut workers = Running::start(command.stdout(output.reopen().unwrap()));
+    let executed = || fs::read_to_string(output.path()).unwrap().lines().count();
+    for restart in 0..electrode_testkit::cases(50) {
+        let before = executed();
+        wait_for("more jobs", || {
+            assert_eq!(workers.0.try_wait().unwrap(), None, "BullMQ has exited");
+            (executed() > before + 100).then_some(())
+        });
+        let index = [group.primary(), group.backups()[0]][usize::from(restart % 2 == 1)];
+        assert_eq!(group.terminate(index), Some(0));
+        group.spawn(index);
+        group.wait_ready();
+    }
+    drop(workers.0.stdin.take());
+    assert_eq!(workers.wait(), Some(0));
 }
 
 #[test]
