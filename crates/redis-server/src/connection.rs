@@ -497,7 +497,7 @@ impl Connection {
             service.statistics.requests += 1;
             service.statistics.request_time +=
                 u128::from(service.now.0.saturating_sub(self.request.since.0));
-            self.count_lookups(service, outcome);
+            self.infer_lookups(service, outcome);
             if self.unproven_login.is_some() && self.proves_login(service, outcome) {
                 self.unproven_login = None;
             }

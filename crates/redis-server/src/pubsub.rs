@@ -157,9 +157,8 @@ impl Hub {
     }
 
     /// Sends a `keymiss` event through the log, for the subscribers at all replicas.
-    pub(crate) fn report_miss(&mut self, db: u8, key: &[u8]) {
+    pub(crate) fn report_miss(&mut self, db: u8, key: Vec<u8>) {
         if self.peers.outbox.len() < UNSENT_MISSES && key.len() <= MISSED_KEY_BYTES {
-            let key = key.to_vec();
             self.peers.outbox.push_back(Item::Miss { db, key });
         }
     }

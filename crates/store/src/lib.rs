@@ -22,6 +22,7 @@ mod exec;
 pub mod follow;
 #[doc(hidden)]
 pub mod lazy_free;
+pub mod lookups;
 pub mod null;
 pub mod rdb;
 pub mod settings;

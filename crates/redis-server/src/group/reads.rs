@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use electrode_client::RequestError;
 use electrode_driver::Local;
 use electrode_store::batch::{self, Header, Kind, Marks, ReadIndex};
+use electrode_store::lookups::Lookups;
 use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_store::stopwatch::Stopwatch;
 use electrode_vr::rules::{Rule, kept};
@@ -29,8 +30,8 @@ const JOBS: usize = 2;
 /// The keys of requests with fewer commands are loaded into the processor's cache together.
 const FEW: usize = 4;
 
-/// A read on a worker, which returns its result and its times.
-type LongRead = Job<(Vec<u8>, Stopwatch)>;
+/// A read on a worker, which returns its result, its times, and its hits and misses.
+type LongRead = Job<(Vec<u8>, Stopwatch, Lookups)>;
 
 /// The reads of all connections, by their connections' numbers.
 #[derive(Debug, Default)]
@@ -198,10 +199,10 @@ impl RedisServer {
             .extract_if(.., |(_, job)| job.poll())
             .collect();
         for (id, job) in done {
-            let (result, mut stopwatch) = job.join();
+            let (result, mut stopwatch, lookups) = job.join();
             self.timings.of_reads.append(&mut stopwatch);
             let outcome = batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next());
-            self.on_read(id, outcome.expect("the worker wrote one"));
+            self.on_read(id, outcome.expect("the worker wrote one"), lookups);
         }
         // The memory limit leaves room for the copies of one long reply.
         let is_limited = || self.service.machine.store().most_footprint().is_some();
@@ -275,11 +276,13 @@ impl RedisServer {
         self.timings
             .of_reads
             .switch_on(self.service.statistics.slow_from());
+        let mut lookups = self.service.new_lookups();
         let outcome = store.read_timed(
             &request.unit(&[]),
             (index, self.ops.seed(), false),
             &mut buffer,
             &mut self.timings.of_reads,
+            &mut lookups,
         );
         let string =
             (outcome == batch::Outcome::Long).then(|| store.shared_string(&request.unit(&[])));
@@ -287,11 +290,12 @@ impl RedisServer {
         if let Some(Some(string)) = string {
             self.timings.count_reads(&mut self.service, id);
             self.reads.counts.leased += self.take_leased_reads(id);
+            self.service.statistics.hits += 1;
             self.end(id, Outcome::String(&string));
             return None;
         }
         let is_whole = matches!(outcome, batch::Outcome::Executed { commands, .. } if commands as usize == count);
-        self.on_read(id, outcome);
+        self.on_read(id, outcome, lookups);
         self.reads.buffer = buffer;
         if is_whole
             && self.evictor.is_some()
@@ -316,15 +320,18 @@ impl RedisServer {
             (self.service.machine.read_by_scripts(&unit, at)).unwrap_or_default();
         self.timings.of_reads.append(&mut stopwatch);
         match batch::Results::decode(&result).and_then(|mut outcomes| outcomes.next()) {
-            Some(outcome) => self.on_read(id, outcome),
+            Some(outcome) => self.on_read(id, outcome, Lookups::default()),
             None => self.read_through_log(id),
         }
     }
 
-    fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>) {
+    fn on_read(&mut self, id: u64, outcome: batch::Outcome<'_>, lookups: Lookups) {
         self.timings.count_reads(&mut self.service, id);
-        if let batch::Outcome::Executed { .. } = outcome {
-            self.reads.counts.leased += self.take_leased_reads(id);
+        if let batch::Outcome::Executed { .. } = outcome
+            && let Some(slot) = self.slots.get_mut(&id)
+        {
+            self.reads.counts.leased += std::mem::take(&mut slot.leased_reads);
+            slot.connection.on_lookups(&mut self.service, lookups);
         }
         match outcome {
             batch::Outcome::Executed { commands, answers } => {
@@ -358,6 +365,7 @@ impl RedisServer {
         let (store, mut bytes) = (self.service.machine.store().clone(), Vec::new());
         request.unit(&[]).write(&mut bytes);
         let mut stopwatch = self.timings.of_reads.clone();
+        let mut lookups = self.service.new_lookups();
         let work = move || {
             let unit = batch::Unit::all(&bytes).next().unwrap_or_default();
             let mut results = batch::Results::default();
@@ -366,8 +374,9 @@ impl RedisServer {
                 (index, seed, true),
                 &mut Vec::new(),
                 &mut stopwatch,
+                &mut lookups,
             ));
-            (results.encode(), stopwatch)
+            (results.encode(), stopwatch, lookups)
         };
         self.reads
             .jobs

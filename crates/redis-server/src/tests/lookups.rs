@@ -1,6 +1,6 @@
 //! INFO's hits, misses and expired keys, and `keymiss` events.
 
-use super::lab::Lab;
+use super::lab::{Lab, command};
 use super::real_redis::Redis;
 
 const REQUESTS: &str = "set s v, hset h f v, rpush l a, sadd t a, zadd z 1 a, get s, get no, get h, mget s no h, \
@@ -35,6 +35,36 @@ fn hits_and_misses_are_counted_as_in_redis() {
     let (client, all) = (pipelined.connect(), REQUESTS.replace(", ", "\r\n"));
     let ours = pipelined.say(&client, format!("{all}\r\ninfo stats\r\n").as_bytes());
     assert_eq!(counts(&ours), counts(&theirs));
+}
+
+#[test]
+fn a_key_counts_once_wherever_its_read_runs() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    lab.say(&client, b"set k v\r\n");
+    lab.say(&client, &command(&["set", "long", &"v".repeat(2 << 20)]));
+    for (requests, hits, misses) in [
+        ("get k, mget k no", 2, 1),
+        ("set other v, get k, mget k no", 2, 1),
+        // A long string is shared, and any other long read runs on a worker.
+        ("get long", 1, 0),
+        ("get k, mget long no", 2, 1),
+        ("multi, get k, mget long no, exec", 2, 1),
+        ("multi, get k, select 1, get k, select 0, exec", 1, 1),
+        ("watch k no, unwatch", 0, 0),
+        ("xread block 1 streams no 0", 0, 0),
+    ] {
+        lab.say(&client, b"config resetstat\r\n");
+        let lines = requests.replace(", ", "\r\n") + "\r\n";
+        lab.say(&client, lines.as_bytes());
+        lab.wait(10);
+        let expected = [
+            format!("keyspace_hits:{hits}"),
+            format!("keyspace_misses:{misses}"),
+        ];
+        let info = lab.say(&client, b"info stats\r\n");
+        assert_eq!(counts(&info)[1..], expected, "{requests}");
+    }
 }
 
 #[test]

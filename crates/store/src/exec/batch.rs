@@ -22,6 +22,7 @@ use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::tree::Purpose;
 use crate::level;
+use crate::lookups::Lookups;
 use crate::stopwatch::Stopwatch;
 use prefetch::prefetch;
 use runner::Runner;
@@ -124,6 +125,7 @@ impl Kv {
                     &unit,
                     self.quota,
                     &mut self.stopwatch,
+                    None,
                 ),
             };
             if let Outcome::Executed { commands, answers } = outcome
@@ -177,6 +179,7 @@ impl Kv {
             unit,
             quota,
             &mut self.stopwatch,
+            None,
         );
         match (before, outcome) {
             (None, Outcome::Executed { .. }) => {}
@@ -237,16 +240,24 @@ impl Kv {
         at: (ReadIndex, u64, bool),
         buffer: &'b mut Vec<u8>,
     ) -> Outcome<'b> {
-        self.read_timed(unit, at, buffer, &mut Stopwatch::default())
+        self.read_timed(
+            unit,
+            at,
+            buffer,
+            &mut Stopwatch::default(),
+            &mut Lookups::default(),
+        )
     }
 
-    /// As [`Kv::read_unit`], and times the commands.
+    /// As [`Kv::read_unit`], and times the commands and counts their keys. The counts hold only if the unit
+    /// is executed.
     pub fn read_timed<'b>(
         &self,
         unit: &Unit<'_>,
         (index, seed, long): (ReadIndex, u64, bool),
         buffer: &'b mut Vec<u8>,
         stopwatch: &mut Stopwatch,
+        lookups: &mut Lookups,
     ) -> Outcome<'b> {
         let time = self.space.clocks().at(index.wall, index.elapsed);
         self.space.select(unit.db);
@@ -266,7 +277,8 @@ impl Kv {
         runner.is_local = true;
         runner.frequencies = self.counts_uses().then(|| self.uses.frequencies.clone());
         (runner.index, runner.answers) = (index, std::mem::take(buffer));
-        let outcome = runner.run_unit(Access::Read(&self.space), unit, None, stopwatch);
+        let space = Access::Read(&self.space);
+        let outcome = runner.run_unit(space, unit, None, stopwatch, Some(lookups));
         stopwatch.stop();
         let commands = match outcome {
             Outcome::Executed { commands, .. } => commands,

@@ -11,6 +11,7 @@ use crate::data::keyspace::Keyspace;
 use crate::exec::eviction::Frequencies;
 use crate::exec::quota::{BEYOND_CEILING, Quota};
 use crate::kv::MAX_ANSWER_BYTES;
+use crate::lookups::Lookups;
 use crate::pipeline::MAX_PIPELINE_BYTES;
 use crate::stopwatch::Stopwatch;
 use crate::{cluster, follow, level};
@@ -138,6 +139,7 @@ impl Runner {
         unit: &Unit<'_>,
         quota: Option<Quota>,
         stopwatch: &mut Stopwatch,
+        mut lookups: Option<&mut Lookups>,
     ) -> Outcome<'_> {
         self.begin(unit.atomic);
         space.look().select(unit.db);
@@ -178,6 +180,9 @@ impl Runner {
                 }
                 Err(_) if self.long => return Outcome::Refused(TOO_LARGE),
                 Err(_) => return Outcome::Long,
+            }
+            if let Some(lookups) = &mut lookups {
+                lookups.count_command(space.look(), &words, &self.answers[answered..]);
             }
             if is_import {
                 if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
