@@ -3,7 +3,7 @@
 //! | below level | what differs |
 //! | --- | --- |
 //! | 4 | No request begins a chain, so followers wait for their turn. |
-//! | 3 | An op that the primary resolves counts as long. |
+//! | 3 | An op that the primary resolves counts as long. The primary alone computes the replies of SSCAN and ZSCAN. |
 //! | 2 | There are no batches, read indexes or control records. Each request is an op of its own, a *pipeline*. |
 
 use electrode_store::batch::{Marks, Words};
@@ -34,6 +34,14 @@ pub(super) fn upgrade_to(level: u32) -> &'static str {
 
 pub(super) fn has_chains(level: u32) -> bool {
     level >= level::CHAINS
+}
+
+/// Has the primary resolve a request whose replies could differ between replicas at this level. The log then has its
+/// replies, and no other replica computes any.
+pub(super) fn adapt_request(request: &mut Request, level: u32) {
+    if level < request.deterministic_from {
+        request.marks |= Marks::AT_PRIMARY;
+    }
 }
 
 /// Adapts the marks of a batch. A primary of 0.2.0 gives a short run less room for replies than its effects have.

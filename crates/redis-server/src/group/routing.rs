@@ -119,10 +119,7 @@ impl RedisServer {
         let connection = &mut self.slots.get_mut(&id).expect("it was found").connection;
         connection.chain.on_asked();
         let request = &mut connection.request;
-        if conditions.level < request.deterministic_from {
-            // The log then has the primary's reply, and no other replica computes one.
-            request.marks |= Marks::AT_PRIMARY;
-        }
+        old_levels::adapt_request(request, conditions.level);
         // It stays so on the routes that wait for an event.
         request.state = State::Parked;
         match route(request, &conditions) {
