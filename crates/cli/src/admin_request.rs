@@ -12,7 +12,7 @@ use electrode_redis_machine::settings::shared::admin_ops;
 use electrode_redis_server::cluster::Change;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Outcome, Results};
-use electrode_store::error_kind::ErrorKind;
+use electrode_store::error_kind::{ErrorKind, without_generic_code};
 
 use crate::arguments::{USAGE, client_key, config_path};
 use crate::cluster::catalog;
@@ -52,7 +52,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     fn of_reply(error: &str) -> Failure {
-        let text = error.strip_prefix("ERR ").unwrap_or(error).to_owned();
+        let text = without_generic_code(error).to_owned();
         match ErrorKind::of(error) {
             ErrorKind::UnknownCommand => Failure::TooOld,
             ErrorKind::Incomplete => Failure::Incomplete(text),

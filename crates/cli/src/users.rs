@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use argh::FromArgs;
 use electrode_config::text::{self, Comments};
 use electrode_redis_machine::acl::{self, prepared};
+use electrode_store::error_kind::without_generic_code;
 
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
@@ -71,7 +72,7 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
             let rules = rules.iter().flat_map(|rules| rules.split_whitespace());
             let rules: Vec<&[u8]> = rules.map(str::as_bytes).collect();
             let rules = prepared(name.as_bytes(), &rules);
-            let rules = rules.map_err(|why| anyhow!("{}", why.trim_start_matches("ERR ")))?;
+            let rules = rules.map_err(|why| anyhow!("{}", without_generic_code(&why)))?;
             let start: [&[u8]; 3] = [b"acl", b"setuser", name.as_bytes()];
             group.run(
                 &start

@@ -7,7 +7,7 @@ use electrode::Client;
 use electrode_redis_machine::table::{self, Place};
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Marks, Outcome, Results, Unit, Words};
-use electrode_store::error_kind::ErrorKind;
+use electrode_store::error_kind::{ErrorKind, without_generic_code};
 use electrode_store::follow;
 
 use super::position::Position;
@@ -197,7 +197,7 @@ pub(super) trait Target {
                     "the group has keys or functions, and only an empty one can follow; FLUSHALL and FUNCTION FLUSH empty it"
                 ),
                 Some((0, error @ (follow::IN_CLUSTER | follow::MOVING))) => {
-                    anyhow!("{}", error.trim_start_matches("ERR "))
+                    anyhow!("{}", without_generic_code(error))
                 }
                 Some((place @ 1.., error)) => batch.refusal(place - 1, error),
                 _ => Refused::request(text).into(),

@@ -34,7 +34,9 @@ pub enum ErrorKind {
     NoPermission,
     /// The key holds a value of another type.
     WrongType,
-    /// Any other error.
+    /// Any other error with the generic code `ERR`.
+    Generic,
+    /// An error with any other code.
     Other,
 }
 
@@ -55,6 +57,7 @@ impl ErrorKind {
             ("ERR", "unknown command") => ErrorKind::UnknownCommand,
             ("ERR", "no such key") => ErrorKind::NoSuchKey,
             ("ERR", text) if text.ends_with("already exists") => ErrorKind::Exists,
+            ("ERR", _) => ErrorKind::Generic,
             _ => ErrorKind::Other,
         }
     }
@@ -64,6 +67,24 @@ impl ErrorKind {
     pub fn may_pass(self) -> bool {
         matches!(self, ErrorKind::Paused | ErrorKind::TryAgain)
     }
+
+    /// Whether the request itself is wrong, so that repeating it soon won't help.
+    #[must_use]
+    pub fn is_invalid_request(self) -> bool {
+        matches!(
+            self,
+            ErrorKind::UnknownCommand
+                | ErrorKind::Exists
+                | ErrorKind::NoSuchKey
+                | ErrorKind::Generic
+        )
+    }
+}
+
+/// The error as a part of a message for people. The generic code is left out, since it explains nothing.
+#[must_use]
+pub fn without_generic_code(error: &str) -> &str {
+    error.trim_start_matches("ERR ")
 }
 
 #[cfg(test)]
@@ -94,7 +115,8 @@ mod tests {
             ("NOPERM the user was removed", ErrorKind::NoPermission),
             ("WRONGTYPE Operation against", ErrorKind::WrongType),
             ("ERR no such key", ErrorKind::NoSuchKey),
-            ("ERR unknown command 'TRYAGAIN'", ErrorKind::Other),
+            ("ERR unknown command 'TRYAGAIN'", ErrorKind::Generic),
+            ("OOM command not allowed", ErrorKind::Other),
             ("", ErrorKind::Other),
         ] {
             assert_eq!(ErrorKind::of(text), kind, "{text}");

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use electrode_store::cluster::{Op, Phase, Ranges, Reply, Shard, SlotMap};
+use electrode_store::error_kind::without_generic_code;
 use electrode_store::slot::SLOTS;
 use indicatif::HumanBytes;
 
@@ -257,7 +258,7 @@ fn prepare_targets(
 /// Returns when the target serves the slots.
 fn move_slots(shards: &Shards, source: Shard, target: Shard, slots: &Ranges) -> Result<()> {
     let failed = |why: &str| {
-        let why = why.trim_start_matches("ERR ").trim_end_matches('.');
+        let why = without_generic_code(why).trim_end_matches('.');
         Failure::Refused(format!(
             "moving the slots {slots} from shard {source} to shard {target}: {why}"
         ))

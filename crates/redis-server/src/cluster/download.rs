@@ -6,7 +6,7 @@ use electrode_redis_machine::settings::shared::Download;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Outcome, Results};
 use electrode_store::cluster::Shard;
-use electrode_store::error_kind::ErrorKind;
+use electrode_store::error_kind::{ErrorKind, without_generic_code};
 
 use super::{Ticket, To, Turn};
 
@@ -31,7 +31,7 @@ pub(super) fn error_in(result: &[u8]) -> Option<String> {
         },
         _ => "it wasn't executed",
     };
-    Some(error.trim_start_matches("ERR ").to_owned())
+    Some(without_generic_code(error).to_owned())
 }
 
 impl Transfer {

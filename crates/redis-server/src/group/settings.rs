@@ -167,7 +167,8 @@ impl Own {
                     tracing::warn!("this replica's flags and files: {error}")
                 }
                 Answer::Error(error)
-                    if context.service.is_in_cluster && !error.starts_with("ERR") =>
+                    if context.service.is_in_cluster
+                        && !ErrorKind::of(error).is_invalid_request() =>
                 {
                     tracing::warn!(
                         "this replica's changed flags and files will be sent again: {error}"

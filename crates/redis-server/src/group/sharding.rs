@@ -3,8 +3,8 @@
 
 use electrode_driver::Local;
 use electrode_store::cluster::{Cluster, Node, Op, Phase, Ranges, Reply};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::level;
-use electrode_store::slot::{Moved, PAUSED};
 use electrode_store::watch::Event;
 use electrode_vr::Time;
 
@@ -235,16 +235,16 @@ impl RedisServer {
         );
         let is_late = self.is_late(id)
             || !self.service.has_joined() && since.is_some_and(|it| it.plus(wait) <= self.now());
-        let error = match (Moved::parse(error), self.slots.get_mut(&id)) {
-            (Some(moved), _) => self.service.redirect(moved),
-            (None, Some(slot)) if error == PAUSED && !is_late => {
+        let error = match (ErrorKind::of(error), self.slots.get_mut(&id)) {
+            (ErrorKind::Moved(moved), _) => self.service.redirect(moved),
+            (ErrorKind::Paused, Some(slot)) if !is_late => {
                 slot.connection.request.state = State::Parked;
                 let later = self.now().plus(Times(self.timeout()).retry());
                 self.sharding.resume_at.get_or_insert(later);
                 self.sharding.paused.push(id);
                 return true;
             }
-            _ if error == PAUSED && !self.service.has_joined() => NOT_JOINED.to_owned(),
+            (ErrorKind::Paused, _) if !self.service.has_joined() => NOT_JOINED.to_owned(),
             _ => return false,
         };
         self.end(id, Outcome::Refused(&error));

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers, format_double};
 use electrode_store::command::Flags;
-use electrode_store::slot::{PAUSED, slot_of};
+use electrode_store::error_kind::ErrorKind;
+use electrode_store::slot::slot_of;
 use mlua::{Lua, Value, Variadic};
 
 use super::limits::Deadline;
@@ -127,7 +128,7 @@ impl Running {
             user.permit(command, words)?;
         }
         if let Some(refusal) = self.stage.refusal_of_command(words) {
-            self.is_paused |= refusal == PAUSED;
+            self.is_paused |= ErrorKind::of(&refusal) == ErrorKind::Paused;
             return Err("ERR Script attempted to access a non local key in a cluster node".into());
         }
         let db = self.stage.db();
