@@ -59,9 +59,6 @@ const LONG_REPLY: &str = "OOM the memory limit leaves no room for so long a valu
 const TOO_EARLY: &str =
     "ERR the command needs every replica to run 0.3.0 or later: finish the upgrade";
 
-/// Stops a script that needs [`Facts`]. No client sees it.
-const LACKS_FACTS: &str = "ERR the script needs the state of the Redis port";
-
 /// Why a run has resolved nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Needs {
@@ -116,9 +113,15 @@ fn code_bytes(stage: &Stage, most: usize) -> usize {
         .min(most)
 }
 
-/// A command has reached a limit, so its writes don't count. This is the error to answer.
+/// Why a command was stopped. Its writes don't count.
 #[derive(Debug)]
-pub(crate) struct Stopped(pub(crate) String);
+pub(crate) enum Stopped {
+    /// The error to reply with, mostly for a limit.
+    Error(String),
+    /// A script needs the state of the Redis port, and runs again with it.
+    #[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "no script runs"))]
+    LacksFacts,
+}
 
 /// One attempt to resolve an op.
 #[derive(Debug)]
@@ -308,10 +311,10 @@ impl Run {
             }
             let answers = &self.answers;
             match &stopped {
-                Some(Stopped(why)) if commands == 0 && is_first && why == LACKS_FACTS => {
+                Some(Stopped::LacksFacts) if commands == 0 && is_first => {
                     return Err(Needs::Facts);
                 }
-                Some(Stopped(why))
+                Some(Stopped::Error(why))
                     if commands == 0
                         && matches!(
                             ErrorKind::of(why),
@@ -323,7 +326,9 @@ impl Run {
                 Some(_) if commands == 0 && !self.long && is_first => return Err(Needs::Worker),
                 // It is first in the next op.
                 Some(_) if commands == 0 && !is_first => {}
-                Some(Stopped(error)) if commands == 0 => results.push(Outcome::Refused(error)),
+                Some(Stopped::Error(error)) if commands == 0 => {
+                    results.push(Outcome::Refused(error))
+                }
                 _ => results.push(Outcome::Executed { commands, answers }),
             }
             // The copy still has the writes of a command that was stopped.
@@ -348,7 +353,7 @@ impl Run {
             self.stage().stopwatch.end(&words, true);
             if is_import && done.is_ok() {
                 if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
-                    done = Err(Stopped(follow::refusal(commands, error)));
+                    done = Err(Stopped::Error(follow::refusal(commands, error)));
                 }
                 self.answers.clear();
             }
@@ -450,13 +455,13 @@ impl Run {
         };
         self.answers.extend(answer);
         if self.stage().is_exceeded() || self.answers.len() > MAX_BYTES / 4 + ENOUGH_BYTES {
-            return Err(Stopped(self.stage().excess().into()));
+            return Err(Stopped::Error(self.stage().excess().into()));
         }
         if self.answers.len() > self.budget / 2 + ENOUGH_BYTES {
-            return Err(Stopped(LONG_REPLY.into()));
+            return Err(Stopped::Error(LONG_REPLY.into()));
         }
         match unit.atomic && self.time.is_over() {
-            true => Err(Stopped(TOO_LONG.into())),
+            true => Err(Stopped::Error(TOO_LONG.into())),
             false => Ok(()),
         }
     }
@@ -475,7 +480,7 @@ impl Run {
                 (command.keys(words).iter()).find_map(|key| stage.refusal_of_key(key))
             }
         };
-        refusal.map_or(Ok(()), |error| Err(Stopped(error.into_owned())))
+        refusal.map_or(Ok(()), |error| Err(Stopped::Error(error.into_owned())))
     }
 
     /// EVAL or one of its relatives.

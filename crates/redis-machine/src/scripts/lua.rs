@@ -28,7 +28,7 @@ use mlua::{
 use super::cache::{self, digest};
 use super::functions::{Declared, Refusal};
 use super::header::{self, Header};
-use super::{LACKS_FACTS, Limits, Script, Stopped, TOO_LONG, error};
+use super::{Limits, Script, Stopped, TOO_LONG, error};
 use crate::REDIS_VERSION;
 use commands::{RUNNING, Running, with_running};
 use limits::{Deadline, INSTRUCTIONS, MEMORY, SHORT_MEMORY};
@@ -103,9 +103,9 @@ pub(super) fn play(
     } = RUNNING.take().expect("it was set");
     // A script that fails by itself keeps the writes before that, as in Redis.
     let answer = match limit_reached(played.as_ref().err()) {
-        _ if lacks_facts => Err(Stopped(LACKS_FACTS.into())),
-        _ if is_paused => Err(Stopped(electrode_store::slot::PAUSED.into())),
-        _ if stage.is_exceeded() => Err(Stopped(stage.excess().into())),
+        _ if lacks_facts => Err(Stopped::LacksFacts),
+        _ if is_paused => Err(Stopped::Error(electrode_store::slot::PAUSED.into())),
+        _ if stage.is_exceeded() => Err(Stopped::Error(stage.excess().into())),
         Some(stopped) => Err(stopped),
         None => Ok(played.unwrap_or_else(|failure| error(&text_of(&failure)))),
     };
@@ -115,11 +115,11 @@ pub(super) fn play(
 /// The limit of time or memory that has ended some code, perhaps with this failure.
 fn limit_reached(failure: Option<&mlua::Error>) -> Option<Stopped> {
     if Deadline::has_expired() {
-        return Some(Stopped(TOO_LONG.into()));
+        return Some(Stopped::Error(TOO_LONG.into()));
     }
     failure.is_some_and(lacks_memory).then(|| {
         let mib = limits::memory() >> 20;
-        Stopped(format!(
+        Stopped::Error(format!(
             "ERR {NO_MEMORY}: the script needs more than {mib} MiB, and changed nothing"
         ))
     })

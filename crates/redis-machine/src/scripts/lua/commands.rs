@@ -15,9 +15,11 @@ use super::values::Protocol;
 use super::{reply, values};
 use crate::acl::User;
 use crate::clock::time;
-use crate::scripts::LACKS_FACTS;
 use crate::scripts::facts::Facts;
 use crate::table::{self, Here, Place};
+
+/// The error that ends a script which needs [`Facts`]. No client sees it.
+const LACKS_FACTS: &str = "ERR the script needs the state of the Redis port";
 
 /// What the commands of a running script work on.
 #[derive(Debug)]

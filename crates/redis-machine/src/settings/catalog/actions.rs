@@ -118,11 +118,11 @@ pub(crate) fn act(
     words: &[&[u8]],
     load: impl Fn(&mut Stage, &[&[u8]], &[&[u8]]) -> Changed,
 ) -> Result<Vec<u8>, Stopped> {
-    let outdated = || Stopped("TRYAGAIN the group has changed meanwhile".into());
+    let outdated = || Stopped::Error("TRYAGAIN the group has changed meanwhile".into());
     let (store, now) = (stage.snapshot(), stage.now());
     let ((expected, action), _): ((Expected, Action), _) =
         words.first().and_then(|bytes| take(bytes)).ok_or_else(|| {
-            Stopped("ERR the primary's release doesn't know this admin request".into())
+            Stopped::Error("ERR the primary's release doesn't know this admin request".into())
         })?;
     let applies = expected == Expected::of(&store)
         && store.setting(SINCE).is_some()
@@ -171,7 +171,7 @@ pub(crate) fn act(
             new_term(cluster, head.version, now).store(state, cluster)
         }
         (Action::TakeOver, _) => {
-            return Err(Stopped(
+            return Err(Stopped::Error(
                 "TRYAGAIN only a shard that keeps some slots can take the catalog".into(),
             ));
         }
@@ -191,5 +191,5 @@ pub(crate) fn act(
         }
         _ => return Err(outdated()),
     }
-    ok().map_err(Stopped)
+    ok().map_err(Stopped::Error)
 }

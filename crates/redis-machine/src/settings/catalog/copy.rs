@@ -135,14 +135,14 @@ impl Export<'_> {
                 self.install_users(state, store);
             }
         } else if self.is_protected && !is_protected(store) {
-            return Err(Stopped(format!("ERR {UNKNOWN_USERS}")));
+            return Err(Stopped::Error(format!("ERR {UNKNOWN_USERS}")));
         }
         let removed = self.removed(LIBRARY, store);
         let removed: Vec<_> = removed.iter().map(Vec::as_slice).collect();
         let codes: Vec<_> = self.changed(LIBRARY).map(|(_, code)| code).collect();
         // An importer sends the libraries to each shard itself.
         if !store.is_following() && removed.len() + codes.len() > 0 {
-            load(state.0, &removed, &codes)?.map_err(Stopped)?;
+            load(state.0, &removed, &codes)?.map_err(Stopped::Error)?;
         }
         self.head.store(state, cluster);
         Ok(())

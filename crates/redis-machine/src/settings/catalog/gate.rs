@@ -189,12 +189,12 @@ impl Gate {
         });
         let guard = take::<(Term, Option<&str>)>(bytes)
             .filter(|((term, _), _)| head.is_some_and(|head| head.version.term == *term));
-        let ((_, user), _) = guard.ok_or_else(|| Stopped(NOT_OWNER.into()))?;
+        let ((_, user), _) = guard.ok_or_else(|| Stopped::Error(NOT_OWNER.into()))?;
         self.sender = user.filter(|_| store.setting(USERS).is_some()).map(|name| {
             let line = users::line(&mut State(stage), name.as_bytes());
             Users::of_lines(line.iter().map(String::as_bytes))
         });
-        ok().map_err(Stopped)
+        ok().map_err(Stopped::Error)
     }
 
     /// Fails if this group may not make a change of the catalog.
