@@ -1,7 +1,7 @@
 //! A checkpoint on disk.
 //!
 //! ```text
-//! record 0        Front: the checkpoint's name, how long its content is, and each piece of it
+//! record 0        CheckpointHeader: its name, how long its content is, and each piece of it
 //! records 1 ...   Piece: the content; all have the same length but for the last one
 //! ```
 //! It is written under a temporary name, and renamed when all of it is synced. So a crash leaves
@@ -23,7 +23,7 @@ pub const TEMPORARY: &str = "checkpoint.new";
 
 /// The first record.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Front {
+pub(crate) struct CheckpointHeader {
     pub(crate) op: OpNumber,
     pub(crate) log_digest: Digest,
     pub(crate) digest: Digest,
@@ -53,7 +53,7 @@ impl<F: Files> CheckpointWriter<F> {
         piece: u32,
         version: u16,
     ) -> Result<CheckpointWriter<F>, DiskError> {
-        let front = Front {
+        let front = CheckpointHeader {
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
             digest: checkpoint.digest,
@@ -127,7 +127,7 @@ pub(crate) fn open_checkpoint<F: Files>(
     }
     let first = decode_at(&bytes, op.0, 0);
     let front = first.as_ref().and_then(|it| it.read(Kind::Checkpoint));
-    let front = front.filter(|front: &Front| front.op == op && front.piece > 0);
+    let front = front.filter(|front: &CheckpointHeader| front.op == op && front.piece > 0);
     let (Some(first), Some(front)) = (first, front) else {
         return Err(DiskError::Damaged {
             path: files.path(&name),
@@ -138,7 +138,7 @@ pub(crate) fn open_checkpoint<F: Files>(
     front.open(files, &name, op.0, first.end as u64)
 }
 
-impl Front {
+impl CheckpointHeader {
     /// The checkpoint, whose content begins here in this file. All of it is read once.
     pub(crate) fn open<F: Files>(
         self,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use electrode_vr::{GroupId, RestoreError, SavedState, Shown, Source, StoredCheckpoint, UnixTime};
 use serde::{Deserialize, Serialize};
 
-use crate::checkpoint::Front;
+use crate::checkpoint::CheckpointHeader;
 use crate::disk_log::failed;
 use crate::error::DiskError;
 use crate::files::Files;
@@ -76,7 +76,7 @@ impl<F: Files> SavedWriter<F> {
         checkpoint: &Shown,
         log: Option<WithLog>,
     ) -> Result<SavedWriter<F>, DiskError> {
-        let front = Front {
+        let front = CheckpointHeader {
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
             digest: checkpoint.digest,
@@ -222,7 +222,8 @@ fn open_parts<F: Files>(
     }
     let plain = first.read(Kind::Saved);
     let plain = plain.map(|(about, front)| (about, front, WithLog::default()));
-    let read: Option<(About, Front, WithLog)> = plain.or_else(|| first.read(Kind::SavedWithLog));
+    let read: Option<(About, CheckpointHeader, WithLog)> =
+        plain.or_else(|| first.read(Kind::SavedWithLog));
     let read = read.filter(|(_, front, log)| front.piece > 0 && log.bytes <= front.length);
     let (about, front, log) = read.ok_or_else(|| DiskError::NoSavedState(path.clone()))?;
     let all = front.open(files, name, NUMBER, first.end as u64)?;

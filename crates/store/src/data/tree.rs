@@ -33,7 +33,7 @@ use leaf::{Growth, Leaf};
 pub(crate) use leaf::{Run, bisect};
 pub(crate) use node::shortest_above;
 use node::{Change, Child, Edges, Inner, Node};
-pub(crate) use page::{Block, Front, Page, size_class};
+pub(crate) use page::{Block, Page, Preamble, size_class};
 pub(crate) use prefix::SPILLED_NAME;
 use route::Route;
 pub(crate) use search::{Purpose, Seen, TOGETHER, Together};

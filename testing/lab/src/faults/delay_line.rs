@@ -16,7 +16,7 @@ use electrode_local::Loaded;
 use rustix::event::{PollFd, PollFlags, poll};
 use zerocopy::FromBytes;
 
-use super::program::{self, BLOCK, BLOCKS, DELAY, Front, LATE, OVERTAKEN, REORDER};
+use super::program::{self, BLOCK, BLOCKS, DELAY, LATE, OVERTAKEN, REORDER, RecordHeader};
 use super::take_map;
 
 /// Most frames that are held back; if there are more, the oldest leaves at once.
@@ -154,7 +154,7 @@ impl Keeping {
     }
 
     fn take(&mut self, record: &[u8]) -> Result<()> {
-        let (front, _) = Front::read_from_prefix(record)
+        let (front, _) = RecordHeader::read_from_prefix(record)
             .ok()
             .context("a record without a front")?;
         if front.kind == OVERTAKEN {
@@ -210,7 +210,7 @@ impl Keeping {
 
 /// The frame in a record: its whole blocks, and the rest from the record's tail.
 fn frame(record: &[u8], length: usize) -> Option<Vec<u8>> {
-    const BLOCKS_AT: usize = size_of::<Front>();
+    const BLOCKS_AT: usize = size_of::<RecordHeader>();
     const TAIL_AT: usize = BLOCKS_AT + BLOCK * BLOCKS;
     let whole = length / BLOCK * BLOCK;
     let mut bytes = record.get(BLOCKS_AT..BLOCKS_AT + whole)?.to_vec();

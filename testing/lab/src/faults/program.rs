@@ -26,7 +26,7 @@ use bpf_asm::field;
 use bpf_asm::program::Program;
 
 pub use layouts::FaultCounts;
-pub(crate) use layouts::{BLOCK, BLOCKS, Front, Held, Rule};
+pub(crate) use layouts::{BLOCK, BLOCKS, Held, RecordHeader, Rule};
 use layouts::{Ethernet, Ipv4, Ports, State};
 
 /// Upper bound of the hosts' numbers. A host's number is the last byte of its Ethernet address.
@@ -80,7 +80,7 @@ pub(crate) fn injector() -> Result<Program, BuildError> {
         let state = STATE.lookup(f, from, pass);
         let counts = COUNT.lookup(f, 0u32, pass);
         let count = |field| counts.atomic_add(field, 1u64);
-        let front = f.stack::<Front>();
+        let front = f.stack::<RecordHeader>();
         let overtake = || {
             f.if_rare(state.load(field!(State, waiting)).ne(0u64), || {
                 state.exchange(field!(State, waiting), 0u64);
@@ -244,16 +244,16 @@ fn flip_a_bit<'f>(f: Function<'f, Tc>, draw: Val<'f, u64>, unfit: impl Fn() + Co
 
 fn write_front<'f>(
     f: Function<'f, Tc>,
-    front: Ptr<'f, Front>,
+    front: Ptr<'f, RecordHeader>,
     kind: u32,
     from: Val<'f, u32>,
     draw: impl bpf_asm::builder::IntoVal<'f, u64>,
 ) {
-    front.store(field!(Front, kind), kind);
-    front.store(field!(Front, from), from);
-    front.store(field!(Front, port), f.ifindex());
-    front.store(field!(Front, length), f.len());
-    front.store(field!(Front, draw), draw);
+    front.store(field!(RecordHeader, kind), kind);
+    front.store(field!(RecordHeader, from), from);
+    front.store(field!(RecordHeader, port), f.ifindex());
+    front.store(field!(RecordHeader, length), f.len());
+    front.store(field!(RecordHeader, draw), draw);
 }
 
 /// Copies the frame into the ring; returns 0 if there is no room, or if the frame's length is

@@ -5,7 +5,7 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 
 use super::index::{SortKey, tag_of};
-use super::page::{Block, Front, Page, size_class};
+use super::page::{Block, Page, Preamble, size_class};
 use super::prefix::{behind, cut, has_name, put_whole, shared_length};
 use super::{Raw, Row, Tags, prefetch, prefetch_all};
 use crate::data::allocated::Allocated;
@@ -471,7 +471,7 @@ impl<T: Row> Leaf<T> {
         change: impl FnOnce(Raw<'_, T::Spill>, &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
     ) -> Growth {
         let (head, bytes) = self.0.parts_mut();
-        let (front, page) = bytes.split_at(<T as Front>::length(bytes));
+        let (front, page) = bytes.split_at(<T as Preamble>::length(bytes));
         let raw = Raw {
             bytes: Page::new(page).row(at),
             spill: None,

@@ -253,8 +253,8 @@ fn splice(page: &mut [u8], new: Layout, positions: Range<usize>, row: Option<Tag
     }
 }
 
-/// The bytes that the owner of a block has in front of its page.
-pub(crate) trait Front {
+/// A block's front: the bytes that its owner keeps before the page.
+pub(crate) trait Preamble {
     /// Their number, from the start of the block. Missing bytes count as zeros.
     fn length(block: &[u8]) -> usize;
 }
@@ -264,14 +264,14 @@ pub(crate) trait Front {
 pub(crate) struct Block<H, F>(Arc<HeaderSlice<H, [u8]>>, PhantomData<F>);
 
 /// What the head points to is left out.
-impl<H: Clone + Default, F: Front> Allocated for Block<H, F> {
+impl<H: Clone + Default, F: Preamble> Allocated for Block<H, F> {
     #[inline(always)]
     fn allocated(&self) -> usize {
         Self::OVERHEAD + self.bytes().len()
     }
 }
 
-impl<H: Clone + Default, F: Front> Block<H, F> {
+impl<H: Clone + Default, F: Preamble> Block<H, F> {
     /// The bytes of the reference count and of the head.
     pub(super) const OVERHEAD: usize = size_of::<usize>() + size_of::<H>();
 

@@ -9,13 +9,13 @@
 use std::cmp::Ordering;
 
 use super::index::is_same;
-use super::page::Front;
+use super::page::Preamble;
 use super::{Raw, Row};
 
 /// The length in a row whose name is spilled.
 pub(crate) const SPILLED_NAME: u8 = u8::MAX;
 
-impl<T: Row> Front for T {
+impl<T: Row> Preamble for T {
     #[inline(always)]
     fn length(block: &[u8]) -> usize {
         match T::HAS_PREFIX {

@@ -12,7 +12,7 @@ use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{IN_ROW, Writer, unspilled};
 use crate::data::tree::{
-    self, Block, Front, Page, Raw, Row, Run, SortKey, Tags, Tree, TreePath, bisect,
+    self, Block, Page, Preamble, Raw, Row, Run, SortKey, Tags, Tree, TreePath, bisect,
 };
 
 /// The rows and the bytes at which a page becomes a tree.
@@ -35,7 +35,7 @@ const ANNEX: usize = FRONT + size_of::<u16>();
 #[derive(Clone, Debug)]
 pub(super) struct Sums;
 
-impl Front for Sums {
+impl Preamble for Sums {
     #[inline(always)]
     fn length(block: &[u8]) -> usize {
         match block.get(FLAGS) {

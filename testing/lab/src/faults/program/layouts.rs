@@ -62,9 +62,9 @@ layout! {
 }
 
 layout! {
-    /// The front of a record in the ring.
+    /// The start of a record in the ring.
     #[derive(FromBytes)]
-    pub(crate) struct Front: 24 bytes {
+    pub(crate) struct RecordHeader: 24 bytes {
         0 => kind: u32,
         4 => from: u32,
         8 => port: u32,
@@ -76,7 +76,7 @@ layout! {
 layout! {
     /// A record with a frame: whole blocks from its beginning, and a copy of its last bytes.
     pub(crate) struct Held: 2104 bytes {
-        0 => front: Front,
+        0 => front: RecordHeader,
         24 => blocks: [[u8; BLOCK]; BLOCKS],
         2072 => tail: [u8; BLOCK],
     }
