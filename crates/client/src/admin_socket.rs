@@ -4,9 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use electrode_vr::{ClientId, GroupId, GroupReply, RequestNumber, Token, Wish};
-use electrode_wire::{
-    CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_request, peek, proof,
-};
+use electrode_wire::{Cookie, Envelope, Key, Question, ReplyRef, encode_request, peek, proof};
 
 use crate::GroupKey;
 use crate::datagrams::Datagrams;
@@ -63,12 +61,7 @@ impl AdminSocket {
             token,
             request: REQUEST,
         };
-        let envelope = Envelope {
-            group: self.group,
-            epoch: 0,
-            sender: CLIENT,
-            flags: 0,
-        };
+        let envelope = Envelope::of_client(self.group);
         let mut message = Vec::new();
         encode_request(&envelope, question, Cookie(0), &wish.encode(), &mut message);
         // A replica that has ended may refuse the datagram. Then no answer comes.

@@ -18,7 +18,7 @@ use electrode_vr::{
     Standing, Token, View, Wish,
 };
 use electrode_wire::peek;
-use electrode_wire::{CLIENT, Cookie, Envelope, Key, Question, ReplyRef, encode_request, proof};
+use electrode_wire::{Cookie, Envelope, Key, Question, ReplyRef, encode_request, proof};
 
 use crate::datagrams::Datagrams;
 use crate::{EncryptionError, GroupKey};
@@ -321,12 +321,7 @@ impl Membership {
 
     /// Asks every replica that is known; returns how many questions left.
     fn ask(&mut self, question: Question, op: &[u8]) -> Result<usize, MembershipError> {
-        let envelope = Envelope {
-            group: self.group,
-            epoch: 0,
-            sender: CLIENT,
-            flags: 0,
-        };
+        let envelope = Envelope::of_client(self.group);
         let mut message = Vec::new();
         encode_request(&envelope, question, Cookie(0), op, &mut message);
         // A replica that doesn't run may refuse the datagram.

@@ -196,11 +196,6 @@ impl<M: Memory> Host<M> {
         &self.memory
     }
 
-    /// The memory, for accesses that need no arbitration here (taking ring records).
-    pub fn memory_mut(&mut self) -> &mut M {
-        &mut self.memory
-    }
-
     /// Sets the group's id for the next generation's block.
     pub fn set_group(&mut self, group: u64) {
         self.group = group;

@@ -40,11 +40,6 @@ impl Child {
         self.inner.as_mut()?.stdout.take()
     }
 
-    /// Its standard error, if that is piped; only the first call returns it.
-    pub fn take_stderr(&mut self) -> Option<std::process::ChildStderr> {
-        self.inner.as_mut()?.stderr.take()
-    }
-
     /// Its exit status, if it has ended.
     ///
     /// # Errors
@@ -102,14 +97,6 @@ impl Child {
     /// As [`Child::signal`].
     pub fn pause(&self) -> std::io::Result<()> {
         self.signal(rustix::process::Signal::STOP)
-    }
-
-    /// SIGHUP: has the process read its files again.
-    ///
-    /// # Errors
-    /// As [`Child::signal`].
-    pub fn hang_up(&self) -> std::io::Result<()> {
-        self.signal(rustix::process::Signal::HUP)
     }
 
     /// SIGCONT: ends [`Child::pause`].

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use electrode_client::datagrams::Datagrams;
 use electrode_vr::{GroupId, Nonce};
-use electrode_wire::{CLIENT, Envelope, Key, Packet, decode, encode};
+use electrode_wire::{Envelope, Key, Packet, decode, encode};
 
 use crate::report::StatusReport;
 
@@ -137,12 +137,7 @@ pub fn exchange(
     mut answered: impl FnMut(usize, Result<StatusReport, String>),
 ) -> io::Result<()> {
     let nonce = Nonce(RandomState::new().build_hasher().finish());
-    let envelope = Envelope {
-        group: GroupId(0),
-        epoch: 0,
-        sender: CLIENT,
-        flags: 0,
-    };
+    let envelope = Envelope::of_client(GroupId(0));
     let cookie = electrode_wire::Cookie(0);
     let mut question = Vec::new();
     let packet = Packet::StatusRequest { nonce, cookie };

@@ -64,12 +64,7 @@ pub struct ClientClaim {
 impl ClientClaim {
     /// Writes it into `out`, which is cleared first.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let envelope = Envelope {
-            group: GroupId(0),
-            epoch: 0,
-            sender: CLIENT,
-            flags: 0,
-        };
+        let envelope = Envelope::of_client(GroupId(0));
         let mut header = front(&envelope, Kind::StreamClaim, self.challenge);
         header.commit = self.cookie.0.into();
         header.request = u64::from(self.is_for_replies).into();

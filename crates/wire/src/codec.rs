@@ -13,9 +13,10 @@ mod messages;
 use electrode_vr::{
     ClientId, GroupId, Message, Nonce, OpNumber, Payload, Reply, RequestNumber, Token, View,
 };
+use zerocopy::FromZeros;
 
 use crate::cipher::TRAILER_BYTES;
-use crate::header::{Header, Kind};
+use crate::header::{CLIENT, Header, Kind, MAGIC, VERSION};
 
 pub(crate) use decode::read_reply;
 pub use decode::{
@@ -48,6 +49,33 @@ pub struct Envelope {
     pub sender: u8,
     /// [`crate::FLAG_BROADCAST`], [`crate::FLAG_PACKS`], those of parts, or 0.
     pub flags: u8,
+}
+
+impl Envelope {
+    /// The envelope of a client's message, without flags or a key.
+    #[must_use]
+    pub const fn of_client(group: GroupId) -> Envelope {
+        Envelope {
+            group,
+            epoch: 0,
+            sender: CLIENT,
+            flags: 0,
+        }
+    }
+
+    /// The header of a message of this kind. The kind's own fields are zero.
+    #[inline]
+    pub(crate) fn header(&self, kind: Kind) -> Header {
+        let mut header = Header::new_zeroed();
+        header.magic = MAGIC.into();
+        header.version = VERSION;
+        header.kind = kind as u8;
+        header.sender = self.sender;
+        header.flags = self.flags;
+        header.group = self.group.0.into();
+        header.epoch = self.epoch.into();
+        header
+    }
 }
 
 /// The numbers by which a client asks, and which the answer repeats. A question about status has

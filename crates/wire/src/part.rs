@@ -21,11 +21,11 @@
 use core::ops::Range;
 
 use zerocopy::byteorder::little_endian::U32;
-use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::check::{Key, check};
 use crate::codec::{DecodeError, Envelope, MAX_MESSAGE, peek};
-use crate::header::{CLIENT, FLAG_AGAIN, FLAG_CLIENT, HEADER_BYTES, Header, Kind, MAGIC, VERSION};
+use crate::header::{CLIENT, FLAG_AGAIN, FLAG_CLIENT, HEADER_BYTES, Header, Kind};
 
 /// How many ranges one question names at most. Parts that are missing beyond them are asked for
 /// next.
@@ -139,14 +139,7 @@ pub fn encode_missing(missing: &Missing, key: &Key, out: &mut Vec<u8>) {
 }
 
 pub(crate) fn front(envelope: &Envelope, kind: Kind, id: u64) -> Header {
-    let mut header = Header::new_zeroed();
-    header.magic = MAGIC.into();
-    header.version = VERSION;
-    header.kind = kind as u8;
-    header.sender = envelope.sender;
-    header.flags = envelope.flags;
-    header.group = envelope.group.0.into();
-    header.epoch = envelope.epoch.into();
+    let mut header = envelope.header(kind);
     header.client = id.into();
     header
 }

@@ -1,7 +1,7 @@
 //! The end of a session. Its slot at the replicas is then free for another client.
 
 use electrode_vr::RequestNumber;
-use electrode_wire::{CLIENT, Envelope, Question};
+use electrode_wire::{Envelope, Question};
 
 use super::{Session, Transmit};
 
@@ -19,12 +19,7 @@ impl Session {
         let to = self.members.primary(self.view);
         Some(Transmit {
             to,
-            envelope: Envelope {
-                group: self.group,
-                epoch: 0,
-                sender: CLIENT,
-                flags: 0,
-            },
+            envelope: Envelope::of_client(self.group),
             question,
             cookie: self.cookies[to.index()],
             op: &[],

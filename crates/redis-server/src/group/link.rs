@@ -10,7 +10,7 @@ use electrode_driver::Local;
 use electrode_parts::{Parts, SMALL};
 use electrode_store::level;
 use electrode_transport::Endpoint;
-use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Reply, Time, View};
+use electrode_vr::{MAX_REPLICAS, Members, ReplicaId, Time, View};
 use electrode_wire::{CLIENT, ClientKey, Key, ReplyRef, ReplyView, decode_challenge, open_reply};
 
 use super::Transport;
@@ -121,7 +121,7 @@ impl Link {
                 envelope,
                 view,
                 question,
-                reply: borrowed(&reply),
+                reply: ReplyRef::from(&reply),
                 op: None,
             };
             take(session, ReplicaId(envelope.sender), &reply);
@@ -230,20 +230,4 @@ fn index_of(addresses: &[SocketAddr], source: SocketAddr) -> Option<ReplicaId> {
         |address: &SocketAddr| (address.ip(), address.port()) == (source.ip(), source.port());
     let index = addresses.iter().position(is_source)?;
     u8::try_from(index).ok().map(ReplicaId)
-}
-
-fn borrowed(reply: &Reply) -> ReplyRef<'_> {
-    match *reply {
-        Reply::Done(ref result) => ReplyRef::Done(result),
-        Reply::NotPrimary => ReplyRef::NotPrimary,
-        Reply::Busy { retry_after_ms } => ReplyRef::Busy { retry_after_ms },
-        Reply::NoSession => ReplyRef::NoSession,
-        Reply::TooLarge { limit } => ReplyRef::TooLarge { limit },
-        Reply::Unavailable => ReplyRef::Unavailable,
-        Reply::NotRead => ReplyRef::NotRead,
-        Reply::Committed(op) => ReplyRef::Committed(op),
-        Reply::Registered(client) => ReplyRef::Registered(client),
-        Reply::Forbidden => ReplyRef::Forbidden,
-        Reply::ResultTooLarge { length } => ReplyRef::ResultTooLarge { length },
-    }
 }

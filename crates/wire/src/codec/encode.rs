@@ -2,11 +2,11 @@
 
 use electrode_vr::{LifeSign, Message, Nonce, OpNumber, Payload, Prepare, Reply, UnixTime, View};
 use serde::Serialize;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Cookie, Envelope, MAX_RESULT, Packet, Question, ReplyRef, entries, messages};
 use crate::check::{CHECK, Key, check, check_of_segments};
-use crate::header::{HEADER_BYTES, Header, Kind, MAGIC, VERSION};
+use crate::header::{HEADER_BYTES, Header, Kind};
 
 /// Writes `packet` into `out`, which is cleared first. With a buffer that was used before, nothing
 /// is allocated.
@@ -206,14 +206,7 @@ impl<'a> Writer<'a> {
     fn new(envelope: &Envelope, kind: Kind, out: &'a mut Vec<u8>) -> Writer<'a> {
         out.clear();
         out.resize(HEADER_BYTES, 0);
-        let mut header = Header::new_zeroed();
-        header.magic = MAGIC.into();
-        header.version = VERSION;
-        header.kind = kind as u8;
-        header.sender = envelope.sender;
-        header.flags = envelope.flags;
-        header.group = envelope.group.0.into();
-        header.epoch = envelope.epoch.into();
+        let header = envelope.header(kind);
         Writer { header, out }
     }
 
