@@ -498,13 +498,9 @@ mod tests {
     #[test]
     fn a_power_cut_at_any_moment_leaves_the_old_promise_or_the_new_one() {
         for seed in 0..2000_u64 {
-            let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-            let mut below = |limit: usize| {
-                state ^= state << 13;
-                state ^= state >> 7;
-                state ^= state << 17;
-                usize::try_from(state >> 33).unwrap() % limit.max(1)
-            };
+            let mut random = electrode_vr::SplitMix64(seed);
+            let mut below =
+                |limit: usize| usize::try_from(random.next() >> 33).unwrap() % limit.max(1);
             let files = Forgetful::default();
             let (mut file, _) = open(&files);
             let (mut made, mut begun) = (None, None);

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use electrode_vr::random::GAMMA;
+
 pub(crate) type ById<T> = HashMap<u64, T, BuildHasherDefault<Spread>>;
 
 /// The server counts the numbers up itself, so one multiplication spreads them.
@@ -16,7 +18,7 @@ impl Hasher for Spread {
 
     #[inline]
     fn write_u64(&mut self, id: u64) {
-        self.0 = id.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.0 = id.wrapping_mul(GAMMA);
     }
 
     #[inline]

@@ -1,5 +1,9 @@
 //! Random numbers that needn't be secret: for jitter, nonces, tokens and simulations.
 
+/// The step of SplitMix64: 2^64 divided by the golden ratio. It is odd and spreads consecutive numbers, so hashes
+/// multiply by it too. Stored digests depend on it.
+pub const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number generators", OOPSLA
 /// 2014): equal seeds give equal sequences.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -18,7 +22,7 @@ impl SplitMix64 {
 
     /// Skips so many numbers.
     pub fn skip(&mut self, count: u64) {
-        self.0 = (self.0).wrapping_add(count.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        self.0 = (self.0).wrapping_add(count.wrapping_mul(GAMMA));
     }
 }
 

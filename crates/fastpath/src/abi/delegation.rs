@@ -37,7 +37,7 @@ pub const READ_WORDS: usize = 8;
 /// The longest body of a reply in the cache, in words.
 pub const REPLY_WORDS: usize = 32;
 /// The multiplier of [`cache_index`].
-pub(crate) const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;
+pub(crate) const MIXER: u64 = electrode_vr::random::GAMMA;
 
 /// The settings of one delegation. Moments are on the kernel's boot clock, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, IntoBytes, Immutable, Data)]

@@ -218,7 +218,7 @@ fn drawn(bits: Val<'_, u64>, at: u64) -> Val<'_, u32> {
 
 /// SplitMix64's mixing (Steele et al., OOPSLA 2014).
 fn mixed(word: Val<'_, u64>) -> Val<'_, u64> {
-    let mut word = word + 0x9e37_79b9_7f4a_7c15u64;
+    let mut word = word + electrode_vr::random::GAMMA;
     for (shift, by) in [
         (30u64, 0xbf58_476d_1ce4_e5b9u64),
         (27, 0x94d0_49bb_1331_11eb),

@@ -48,7 +48,7 @@ impl Row for Item {
 }
 
 /// An odd number, so that multiplying by it can be undone.
-const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
+const BASE: u64 = electrode_vr::random::GAMMA;
 const INVERSE: u64 = inverse(BASE);
 
 /// Each step doubles the number of correct bits, from 3 on.
