@@ -17,7 +17,7 @@ mod tests;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-use electrode_vr::random::mixed;
+use electrode_vr::random::{GAMMA, mixed};
 
 use crate::history::{Action, Answer, Call, Step};
 use spec::State;
@@ -339,7 +339,7 @@ fn mark(call: usize) -> u128 {
 
 /// 128 bits from 64, well mixed.
 fn spread(word: u64) -> u128 {
-    let high = mixed(word.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let high = mixed(word.wrapping_mul(GAMMA));
     let low = mixed(word ^ 0x5851_f42d_4c95_7f2d);
     u128::from(high) << 64 | u128::from(low)
 }

@@ -1,6 +1,6 @@
 //! A seeded sequence of numbers: the only source of chance here, so that a seed reproduces a run.
 
-use electrode_vr::SplitMix64;
+use electrode_vr::random::{GAMMA, SplitMix64};
 
 /// A sequence, and what is drawn from it.
 #[derive(Clone, Debug)]
@@ -10,7 +10,7 @@ impl Random {
     /// The sequence of this seed.
     #[must_use]
     pub fn new(seed: u64) -> Random {
-        let start = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d;
+        let start = seed.wrapping_mul(GAMMA) ^ 0x5851_f42d_4c95_7f2d;
         Random(SplitMix64(start))
     }
 

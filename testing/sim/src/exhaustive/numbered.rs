@@ -6,6 +6,8 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::ops::Index;
 use std::rc::Rc;
 
+use electrode_vr::random::GAMMA;
+
 /// A quick hasher for numbers and fingerprints. No attacker chooses them, so it needn't resist
 /// collisions.
 #[derive(Default)]
@@ -33,7 +35,7 @@ impl Hasher for Spread {
     }
 
     fn write_u64(&mut self, value: u64) {
-        let mixed = (self.0.rotate_left(5) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0.rotate_left(5) ^ value).wrapping_mul(GAMMA);
         self.0 = mixed ^ mixed >> 29;
     }
 
