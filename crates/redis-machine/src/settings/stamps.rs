@@ -1,5 +1,6 @@
-//! How 0.4.0 shares users, libraries and settings. Its logs have these ops. And its shards may differ when they stop or are
-//! backed up, so their states are merged in this way before they get a [catalog](super::catalog).
+//! How 0.4.0 shares users, libraries and settings. Its shards may differ when they stop or are backed up, so their states
+//! are merged in this way before they get a [catalog](super::catalog). Changes are stamped until then, since an absent
+//! member can keep a shard at level 4. Only a primary runs this code: the log has its effects.
 //!
 //! Each of them is an *item* with a *stamp*, the time of its last change. The higher stamp wins.
 
