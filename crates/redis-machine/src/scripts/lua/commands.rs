@@ -6,7 +6,8 @@ use std::sync::Arc;
 use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers, format_double};
 use electrode_store::command::Flags;
-use electrode_store::slot::{PAUSED, slot_of};
+use electrode_store::error_kind::ErrorKind;
+use electrode_store::slot::slot_of;
 use mlua::{Lua, Value, Variadic};
 
 use super::limits::Deadline;
@@ -14,9 +15,11 @@ use super::values::Protocol;
 use super::{reply, values};
 use crate::acl::User;
 use crate::clock::time;
-use crate::scripts::LACKS_FACTS;
 use crate::scripts::facts::Facts;
 use crate::table::{self, Here, Place};
+
+/// The error that ends a script which needs [`Facts`]. No client sees it.
+const LACKS_FACTS: &str = "ERR the script needs the state of the Redis port";
 
 /// What the commands of a running script work on.
 #[derive(Debug)]
@@ -127,7 +130,7 @@ impl Running {
             user.permit(command, words)?;
         }
         if let Some(refusal) = self.stage.refusal_of_command(words) {
-            self.is_paused |= refusal == PAUSED;
+            self.is_paused |= ErrorKind::of(&refusal) == ErrorKind::Paused;
             return Err("ERR Script attempted to access a non local key in a cluster node".into());
         }
         let db = self.stage.db();
