@@ -99,6 +99,8 @@ struct Limits {
     time: TimeLimit,
     /// The bytes that the memory limit leaves for clients.
     budget: usize,
+    /// Those that it leaves for Lua's values.
+    for_values: usize,
 }
 
 /// Under a memory limit the script cache gets one part in so many of the data's bytes, and so do the libraries.
@@ -136,8 +138,9 @@ pub(crate) struct Run {
     level: u32,
     facts: Option<Arc<Facts>>,
     long: bool,
-    /// As in [`Limits`].
+    /// Both as in [`Limits`].
     budget: usize,
+    for_values: usize,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
     /// The processor time that a long run may take.
@@ -196,6 +199,7 @@ impl Run {
         Run {
             level: stage.level(),
             budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
+            for_values: stage.bytes_for_script_values().unwrap_or(usize::MAX),
             stage: Some(Box::new(stage)),
             header,
             admin: None,
@@ -388,6 +392,7 @@ impl Run {
             long: self.long,
             time: self.time,
             budget: self.budget,
+            for_values: self.for_values,
         }
     }
 

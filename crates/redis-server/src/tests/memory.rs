@@ -199,6 +199,26 @@ fn info_and_the_metrics_show_a_full_store_at_whichever_limit_refuses() {
     }
 }
 
+#[cfg(feature = "lua")]
+#[test]
+fn the_values_of_a_script_may_use_the_room_of_the_store_and_its_writes_may_not() {
+    let (mut lab, client) = limited(level::LATEST);
+    lab.say(&client, b"config set busy-reply-threshold 60000\r\n");
+    // Each round takes 1 MiB. The clients' budget is 74 MiB.
+    let mut run = |rounds: &str, round: &str| {
+        let script = format!(
+            "local kept, long = {{}}, string.rep('x', 2 ^ 20) for i = 1, ARGV[1] do {round} end return 1"
+        );
+        lab.say(&client, &command(&["eval", &script, "0", rounds]))
+    };
+    let keeps = "kept[i] = i .. long";
+    assert_eq!(run("100", keeps), ":1 ");
+    assert!(run("130", keeps).contains("needs more than 123 MiB"));
+    let writes = "redis.call('set', i, long)";
+    assert!(run("40", writes).contains("so many writes"));
+    assert_eq!(lab.say(&client, b"dbsize\r\n"), ":0 ");
+}
+
 #[test]
 fn an_lfu_policy_counts_uses_without_a_limit() {
     let mut lab = Lab::new("");

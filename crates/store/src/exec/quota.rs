@@ -40,7 +40,11 @@ const RESERVE: (u64, u64) = (5, 6);
 /// command or reply is copied up to three times.
 const CLIENTS: (u64, u64) = (8, 4);
 
-/// They get at least so many bytes, which take a page of XREAD.
+/// A script's Lua values get one part in so many of what is unused instead. The primary runs one script at a time, and
+/// nothing copies them. Its writes are copied, so they stay within the clients' bytes.
+const SCRIPT_VALUES: u64 = 2;
+
+/// Both get at least so many bytes, which take a page of XREAD.
 const LEAST_FOR_CLIENTS: u64 = 20 << 20;
 
 /// An op that finds the store full sweeps up to so many times more.
@@ -255,8 +259,17 @@ impl Kv {
     /// The bytes that the memory limit leaves for clients' long commands and replies. It is the same at all replicas.
     #[must_use]
     pub fn bytes_for_clients(&self) -> Option<usize> {
+        self.budget(CLIENTS.1)
+    }
+
+    /// The same for a script's Lua values.
+    pub(crate) fn bytes_for_script_values(&self) -> Option<usize> {
+        self.budget(SCRIPT_VALUES)
+    }
+
+    fn budget(&self, part_of_unused: u64) -> Option<usize> {
         let most = self.most_footprint()?;
-        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / CLIENTS.1;
+        let bytes = most / CLIENTS.0 + most.saturating_sub(self.footprint()) / part_of_unused;
         usize::try_from(bytes.max(LEAST_FOR_CLIENTS)).ok()
     }
 }

@@ -142,7 +142,7 @@ impl Running {
         };
         Ok(match (place, words) {
             (Place::Store, _) if !command.flags.contains(Flags::NOSCRIPT) => {
-                let (start, answer) = (std::time::Instant::now(), self.stage.call(words).to_vec());
+                let (start, answer) = (std::time::Instant::now(), self.stage.call_owned(words));
                 self.stage
                     .stopwatch
                     .add_in_script(command.name, start.elapsed());

@@ -24,15 +24,16 @@ const SHORT_STACK: usize = 512 << 10;
 thread_local! {
     /// Where the stack was when the running script started.
     static STACK_START: Cell<usize> = const { Cell::new(0) };
-    /// As in [`Limits`].
+    /// Both as in [`Limits`].
     static BUDGET: Cell<usize> = const { Cell::new(usize::MAX) };
+    static FOR_VALUES: Cell<usize> = const { Cell::new(usize::MAX) };
     /// The end of the running script's time, unless it is over, and whether it runs on a worker.
     static LIMITS: Cell<(Option<TimeLimit>, bool)> = const { Cell::new((None, true)) };
 }
 
 /// Most bytes of the running script's values on a worker.
 pub(super) fn memory() -> usize {
-    MEMORY.min(BUDGET.get())
+    MEMORY.min(FOR_VALUES.get())
 }
 
 /// The end of the running script's time.
@@ -43,6 +44,7 @@ impl Deadline {
     pub(super) fn start(limits: Limits) {
         LIMITS.set((Some(limits.time), limits.long));
         BUDGET.set(limits.budget);
+        FOR_VALUES.set(limits.for_values);
         STACK_START.set(stack_position());
     }
 

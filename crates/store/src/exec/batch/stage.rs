@@ -51,6 +51,8 @@ pub struct Stage {
     exceeded: Option<&'static str>,
     /// What the memory limit leaves for clients, from level 4 on.
     budget: Option<usize>,
+    /// The same for a script's Lua values.
+    for_values: Option<usize>,
     /// The unit's notice, if the keys that it reads are to be reported with it.
     notice: Vec<u8>,
     effects: Vec<u8>,
@@ -102,6 +104,7 @@ impl Kv {
             long,
             exceeded: None,
             budget,
+            for_values: budget.and(self.bytes_for_script_values()),
             notice: Vec::new(),
             effects: Vec::new(),
             write_steps: 0,
@@ -291,6 +294,15 @@ impl Stage {
         &self.runner.answers
     }
 
+    /// The same with the items in a vector. A long answer isn't copied, since both would have to fit into memory.
+    pub fn call_owned(&mut self, words: &[&[u8]]) -> Vec<u8> {
+        const COPIED_BYTES: usize = 64 << 10;
+        if self.call(words).len() > COPIED_BYTES {
+            return std::mem::take(&mut self.runner.answers);
+        }
+        self.runner.answers.clone()
+    }
+
     /// Whether the replies of a [stage for reads](Kv::stage_for_reads) hold without an op in the log.
     #[must_use]
     pub fn has_only_read(&self) -> bool {
@@ -377,6 +389,12 @@ impl Stage {
     #[must_use]
     pub fn bytes_for_clients(&self) -> Option<usize> {
         self.budget
+    }
+
+    /// The bytes that the memory limit leaves for a script's Lua values, from level 4 on.
+    #[must_use]
+    pub fn bytes_for_script_values(&self) -> Option<usize> {
+        self.for_values
     }
 
     /// As [`Kv::most_footprint`], from level 4 on.
