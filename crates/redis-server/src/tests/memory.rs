@@ -214,6 +214,8 @@ fn the_values_of_a_script_may_use_the_room_of_the_store_and_its_writes_may_not()
     let keeps = "kept[i] = i .. long";
     assert_eq!(run("100", keeps), ":1 ");
     assert!(run("130", keeps).contains("needs more than 123 MiB"));
+    let is_copied = "long = string.rep(long, 80)";
+    assert!(run("1", is_copied).contains("not enough memory"));
     let writes = "redis.call('set', i, long)";
     assert!(run("40", writes).contains("so many writes"));
     assert_eq!(lab.say(&client, b"dbsize\r\n"), ":0 ");

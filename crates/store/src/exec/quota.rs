@@ -40,8 +40,8 @@ const RESERVE: (u64, u64) = (5, 6);
 /// command or reply is copied up to three times.
 const CLIENTS: (u64, u64) = (8, 4);
 
-/// A script's Lua values get one part in so many of what is unused instead. The primary runs one script at a time, and
-/// nothing copies them. Its writes are copied, so they stay within the clients' bytes.
+/// A script's Lua values get one part in so many of what is unused instead. The primary runs one script at a time.
+/// Whatever is copied stays within the clients' bytes: its writes, and the strings that libraries build.
 const SCRIPT_VALUES: u64 = 2;
 
 /// Both get at least so many bytes, which take a page of XREAD.

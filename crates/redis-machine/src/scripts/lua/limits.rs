@@ -36,6 +36,11 @@ pub(super) fn memory() -> usize {
     MEMORY.min(FOR_VALUES.get())
 }
 
+/// Most bytes of a string that a library builds. Lua doesn't count it until it has copied it.
+pub(super) fn longest_string() -> usize {
+    MEMORY.min(BUDGET.get())
+}
+
 /// The end of the running script's time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use mlua::{Function, IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
-use super::limits::{Deadline, memory};
+use super::limits::{Deadline, longest_string};
 use super::pattern::{Capture, Matcher};
 use super::{NO_MEMORY, fail};
 
@@ -36,7 +36,7 @@ pub(super) fn replace(lua: &Lua, string: &Table, deadline: Deadline) -> mlua::Re
 }
 
 fn fits(length: usize) -> mlua::Result<()> {
-    match length <= memory() {
+    match length <= longest_string() {
         true => Ok(()),
         false => Err(mlua::Error::MemoryError(NO_MEMORY.into())),
     }
