@@ -144,7 +144,7 @@ impl Replica<'_> {
         let retry = self.fetcher.retry.timeout(&self.config.timing);
         let catches_up = purpose == Purpose::CatchUp;
         self.fetcher.abandon();
-        self.fetcher.retry.begin(self.now);
+        self.fetcher.retry.begin();
         if !kept(Rule::AskingTruncatesNothing) && !catches_up {
             self.log.truncate(self.commit);
         }
@@ -194,7 +194,7 @@ impl Replica<'_> {
         let (view, nonce, to) = (transfer.view, transfer.nonce, transfer.from);
         let after = transfer.staged.end().op;
         let needs_checkpoint = transfer.replaces_state && transfer.checkpoint.is_none();
-        let sign = self.await_answer();
+        let sign = self.begin_request();
         if needs_checkpoint {
             let request = GetCheckpoint {
                 view,
@@ -216,14 +216,20 @@ impl Replica<'_> {
         );
     }
 
-    /// The question is asked again if no answer comes from now on. Returns the sign of life for it.
-    fn await_answer(&mut self) -> LifeSign {
+    /// A request leaves now. Returns the heartbeat number for it.
+    fn begin_request(&mut self) -> LifeSign {
+        self.fetcher.retry.on_sent(self.now);
+        self.await_answer();
+        self.echo(self.promised)
+    }
+
+    /// The request is repeated if no reply comes from now on.
+    fn await_answer(&mut self) {
         let retry = self.fetcher.retry.timeout(&self.config.timing);
         let again_at = self.now.plus(self.jittered(retry));
         if let Some(transfer) = &mut self.fetcher.transfer {
             transfer.again_at = again_at;
         }
-        self.echo(self.promised)
     }
 
     pub(super) fn tick_transfer(&mut self) {
@@ -241,10 +247,10 @@ impl Replica<'_> {
         {
             return self.after_chunk(0);
         }
+        let appends = transfer.purpose == Purpose::CatchUp && transfer.download.partial.is_none();
+        // A backup without room for more ops requests them when it has room again.
         if self.is_arriving(transfer.from, Arriving::State)
-            || transfer.purpose == Purpose::CatchUp
-                && transfer.download.partial.is_none()
-                && self.next_ops_arrive()
+            || appends && (self.next_ops_arrive() || self.is_saturated())
         {
             self.postpone_giving_up();
             self.await_answer();

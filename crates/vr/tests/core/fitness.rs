@@ -165,6 +165,16 @@ fn a_backup_holds_the_chunks_that_were_sent_ahead_until_its_disk_has_room() {
     for op in [3, 6] {
         backup.flush();
         assert_eq!(backup.shows().op, OpNumber(op));
+        let is_request = |effect: &Effect| {
+            matches!(
+                effect,
+                Effect::Send {
+                    message: Message::GetState(_),
+                    ..
+                }
+            )
+        };
+        assert!(!backup.tick_after(70).iter().any(is_request));
         persisted(&mut backup, op);
     }
     backup.flush();

@@ -27,7 +27,7 @@ impl Replica<'_> {
 
     /// Requests the next chunk of the checkpoint, and after a chunk of some `length` also those that follow it.
     pub(super) fn ask_checkpoint(&mut self, length: Option<u64>) {
-        let sign = self.await_answer();
+        let sign = self.begin_request();
         let Some(transfer) = &mut self.fetcher.transfer else {
             return;
         };

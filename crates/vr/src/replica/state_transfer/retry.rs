@@ -13,6 +13,8 @@ pub(super) struct Retry {
     expected: u64,
     /// The round trip of the last timed request that wasn't repeated. Any other may include the wait for a lost packet.
     round_trip: u64,
+    /// Whether the next request is timed. It may leave long after the last reply, when the disk has room again.
+    times_next: bool,
     /// When the open request was first sent, if it is timed.
     timed_since: Option<Time>,
     /// When the open request was last repeated.
@@ -26,9 +28,16 @@ impl Retry {
     }
 
     /// A transfer begins. Its first request is timed, whereas later replies may have been sent ahead.
-    pub(super) fn begin(&mut self, now: Time) {
-        self.timed_since = Some(now);
+    pub(super) fn begin(&mut self) {
+        self.times_next = true;
+        self.timed_since = None;
         self.repeated_at = None;
+    }
+
+    pub(super) fn on_sent(&mut self, now: Time) {
+        if core::mem::take(&mut self.times_next) {
+            self.timed_since = Some(now);
+        }
     }
 
     pub(super) fn on_repeated(&mut self, now: Time) {
@@ -44,7 +53,7 @@ impl Retry {
             // stream, which is slower than the datagram that was timed.
             self.expected = (2 * self.expected).min(SLOWEST_REPLY * self.round_trip);
         } else {
-            self.timed_since = repeated_at.map(|_| now);
+            self.times_next |= repeated_at.is_some();
             if let Some(sent) = timed_since {
                 self.expected = now.0.saturating_sub(sent.0);
                 if repeated_at.is_none() {
@@ -68,6 +77,7 @@ mod tests {
     fn exchange(retry: &mut Retry, now: &mut Time, lost: u64, delay: u64) -> u64 {
         let timing = Timing::default();
         let timeout = retry.timeout(&timing);
+        retry.on_sent(*now);
         let took = lost * timeout + delay;
         let repetitions = took / timeout;
         if repetitions > 0 {
@@ -85,9 +95,11 @@ mod tests {
             let mut random = SplitMix64(seed);
             let mut now = Time(0);
             let mut retry = Retry::default();
-            retry.begin(now);
+            retry.begin();
             for _ in 0..50 {
                 let lost = random.next() % 3;
+                let disk_wait = random.next() % (50 * MS);
+                now = now.plus(disk_wait);
                 exchange(&mut retry, &mut now, lost, random.next() % (4 * MS));
                 if lost == 0 {
                     assert_eq!(retry.timeout(&timing), timing.retry, "seed {seed}");
@@ -100,7 +112,7 @@ mod tests {
     fn on_a_long_link_needless_repetitions_end_also_when_streams_are_slower_than_datagrams() {
         let mut now = Time(0);
         let mut retry = Retry::default();
-        retry.begin(now);
+        retry.begin();
         let delays = [120, 120, 240, 240, 240];
         let repetitions = delays.map(|delay| exchange(&mut retry, &mut now, 0, delay * MS));
         assert_eq!(repetitions, [2, 0, 1, 0, 0]);
