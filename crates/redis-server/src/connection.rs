@@ -162,10 +162,8 @@ enum Purpose {
     Snapshot(&'static Command),
     /// It changes the cluster.
     Cluster,
-    /// Its answer is that of WAIT.
-    Wait,
-    /// WAITAOF.
-    Sync,
+    /// Its answer is that of a command that has waited for an event.
+    Await,
 }
 
 /// What happens with a command.
@@ -516,13 +514,9 @@ impl Connection {
             Purpose::Change(change) => return self.on_change(service, &change, outcome),
             Purpose::Current => {}
             Purpose::Changed(answers) => self.say_answers(service, &answers),
-            Purpose::Sync => match outcome {
+            Purpose::Await => match outcome {
                 Outcome::Executed { answers, .. } => self.say_answers(service, answers),
                 _ => self.say(&Answer::Error(&outcome.error(false))),
-            },
-            Purpose::Wait => match outcome {
-                Outcome::Executed { answers, .. } => self.say_answers(service, answers),
-                _ => self.say(&Answer::Integer(service.backups())),
             },
             Purpose::Snapshot(command) => self.begin_transfer(service, command, outcome),
             Purpose::Cluster => self.say_done(

@@ -316,7 +316,6 @@ impl RedisServer {
             self.work(replica, sockets, until);
         }
         self.share_room();
-        self.end_waits(replica);
         self.poll_parts(replica, sockets);
         self.send_writes(replica.clock);
         let has_port = self.service.settings.has_port;
@@ -383,6 +382,7 @@ impl RedisServer {
     /// Lets each part send what is due. They go before the clients' writes, which may cause evictions; among
     /// themselves their order doesn't matter.
     fn poll_parts(&mut self, replica: &mut Local<'_>, sockets: &mut dyn Transport) {
+        self.end_waits(replica);
         self.coordinate(replica, sockets);
         self.ask_for_index(replica);
         let context = &mut context!(self);

@@ -66,16 +66,23 @@ pub(crate) enum Kind {
     Barrier,
     /// It has no commands, and ends when this replica has the group's present settings.
     Settings,
-    /// It has no commands, and ends when so many backups have the connection's writes, or at that time.
-    Wait { backups: u32, until: Option<Time> },
-    /// WAITAOF, until all earlier writes are on a quorum's disks.
-    Sync { until: Option<Time> },
+    /// It has no commands, and ends at this event or at that time.
+    Await(Event, Option<Time>),
     /// It has no commands, and changes the cluster by this op.
     Cluster {
         op: Box<Op<'static>>,
         /// Whether it ends only with the move that it queues.
         awaits_end: bool,
     },
+}
+
+/// What a command such as WAIT waits for. `group/waits.rs` notices it, and makes the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// So many backups have the connection's writes.
+    Backups(u32),
+    /// All earlier writes are on a quorum's disks.
+    Synced,
 }
 
 /// Where a request is on its way. The server's queues hold only the numbers of connections.

@@ -17,20 +17,43 @@ pub const APP: &str = "app";
 /// The setting by which a release says that it has epochs.
 pub(crate) const EPOCHS: &str = "epochs";
 
-/// The setting by which a release says that it knows incarnations.
-pub(crate) const INCARNATIONS: &str = "incarnations";
-
-/// The setting by which a release says that it compares state digests (protocol.md, rule 33).
-pub(crate) const DIGESTS: &str = "digests";
-
-/// The setting by which a release says that it knows the messages of docs/internals/reads.md.
-pub(crate) const LEASES: &str = "leases";
-
 /// The setting by which a release says that a new group may begin above level 0 (protocol.md, rule 48).
 pub const FOUNDS: &str = "founds";
 
-/// The setting by which a release says that it replies to GetSynced (docs/internals/adaptive.md, rule 56).
-pub(crate) const SYNCED: &str = "synced";
+/// A part of the protocol that earlier releases lack.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Feature {
+    /// Members have incarnations.
+    Incarnations,
+    /// Replicas compare their states' digests (protocol.md, rule 33).
+    Digests,
+    /// Read indexes and renewals of the lease (docs/internals/reads.md).
+    Leases,
+    /// Adaptive durability.
+    Receipts,
+    /// A primary reports which ops a quorum has synced (docs/internals/adaptive.md, rule 56).
+    Synced,
+}
+
+/// Each feature, and the setting by which a release announces it. Receipts have no setting of their own, since one
+/// release has brought them and [`FOUNDS`].
+const FEATURES: &[(Feature, &str)] = &[
+    (Feature::Incarnations, "incarnations"),
+    (Feature::Digests, "digests"),
+    (Feature::Leases, "leases"),
+    (Feature::Receipts, FOUNDS),
+    (Feature::Synced, "synced"),
+];
+
+/// The features of a release, with a bit for each.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(crate) struct Features(u32);
+
+impl Features {
+    pub(crate) fn contains(self, feature: Feature) -> bool {
+        self.0 >> feature as u32 & 1 == 1
+    }
+}
 
 /// The setting by which a replica says that it keeps no log on disk. The others don't name it.
 pub const IN_MEMORY: &str = "in_memory";
@@ -59,19 +82,21 @@ impl Terms {
     /// lease.
     #[must_use]
     pub fn of(limits: &Limits, timing: &Timing) -> Terms {
-        Terms::default()
+        let announce = |terms: Terms, (_, name): &(Feature, &str)| terms.with(name, "yes");
+        (FEATURES.iter().fold(Terms::default(), announce))
             .with("checkpoint_bytes", limits.checkpoint_bytes)
             .with("checkpoint_ops", limits.checkpoint_ops)
-            .with(DIGESTS, "yes")
             .with(EPOCHS, "yes")
-            .with(FOUNDS, "yes")
-            .with(INCARNATIONS, "yes")
             .with("lease_ns", timing.lease)
-            .with(LEASES, "yes")
             .with("reply_bytes", limits.reply_bytes)
             .with("session_requests", limits.session_requests)
             .with("sessions", limits.sessions)
-            .with(SYNCED, "yes")
+    }
+
+    /// The features that these settings announce.
+    pub(crate) fn features(&self) -> Features {
+        let announced = FEATURES.iter().filter(|(_, name)| self.has(name));
+        Features(announced.fold(0, |bits, (feature, _)| bits | 1 << *feature as u32))
     }
 
     /// Adds one more setting.

@@ -19,8 +19,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// The first four bytes of every message: "ELCT" on the wire.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"ELCT");
 
-/// The protocol's version, 1 before the first release. Every difference in a packet's bytes is
-/// another version, with a golden file of its own (`tests/golden`).
+/// The protocol's version, 1 before the first release. Every difference in an existing packet's bytes is
+/// another version, with a golden file of its own (`tests/golden`). A new kind of packet isn't.
 pub const VERSION: u8 = 2;
 
 /// The `sender` of a message that comes from a client.

@@ -33,27 +33,11 @@ impl Connection {
         if handler_of(command) == Here::Cluster && self.begin_for_cluster(service, &words) {
             return;
         }
-        if handler_of(command) == Here::Wait
-            && let Ok((backups, timeout)) = wait_arguments(&words)
-            && backups > service.backups()
-        {
-            let backups = u32::try_from(backups).unwrap_or(u32::MAX);
-            let until = (timeout > 0).then(|| service.now.plus(timeout.saturating_mul(1_000_000)));
-            self.request.kind = request::Kind::Wait { backups, until };
-            return self.ask(service, Purpose::Wait);
-        }
-        if handler_of(command) == Here::WaitAof
-            && may_be_unsynced(service)
-            && let [Some(0 | 1), Some(0..), Some(timeout @ 0..)] =
-                [words[1], words[2], words[3]].map(integer)
-        {
-            let until = (timeout > 0).then(|| {
-                service
-                    .now
-                    .plus(timeout.unsigned_abs().saturating_mul(1_000_000))
-            });
-            self.request.kind = request::Kind::Sync { until };
-            return self.ask(service, Purpose::Sync);
+        if let Some((event, timeout_ms)) = awaited_event(service, handler_of(command), &words) {
+            let timeout = timeout_ms.saturating_mul(1_000_000);
+            let until = (timeout > 0).then(|| service.now.plus(timeout));
+            self.request.kind = request::Kind::Await(event, until);
+            return self.ask(service, Purpose::Await);
         }
         match self.change_for(service, command, &words) {
             Some(Ok(change)) => return self.begin_change(service, change),
@@ -293,6 +277,26 @@ impl Connection {
         service.hub.clients[self.client.id].details.name = String::new();
         self.become_initial_user(service);
         self.say(&Answer::Status("RESET"));
+    }
+}
+
+/// The event that a command has to wait for, and its timeout in milliseconds. `None`: `answer_here` replies at once.
+fn awaited_event(service: &Service, here: Here, words: &[&[u8]]) -> Option<(request::Event, u64)> {
+    match here {
+        Here::Wait => {
+            let (backups, timeout) = wait_arguments(words).ok()?;
+            let event = request::Event::Backups(u32::try_from(backups).unwrap_or(u32::MAX));
+            (backups > service.backups()).then_some((event, timeout))
+        }
+        Here::WaitAof if may_be_unsynced(service) => {
+            match [words[1], words[2], words[3]].map(integer) {
+                [Some(0 | 1), Some(0..), Some(timeout @ 0..)] => {
+                    Some((request::Event::Synced, timeout.unsigned_abs()))
+                }
+                _ => None,
+            }
+        }
+        _ => None,
     }
 }
 

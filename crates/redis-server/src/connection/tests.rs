@@ -651,7 +651,7 @@ fn no_call_causes_a_panic_and_every_one_has_an_answer() {
                 let mut call = format!("*{}\r\n", 1 + count);
                 let names = std::iter::once(command.name).chain(sub.map(|sub| sub.name));
                 let others =
-                    (0..count).map(|word| WORDS[(at * 7 + word * (1 + at / 21)) % WORDS.len()]);
+                    (0..count).map(|word| WORDS[(at * 5 + word * (1 + at / 21)) % WORDS.len()]);
                 for word in names.chain(others).take(1 + count) {
                     call += &format!("${}\r\n{word}\r\n", word.len());
                 }

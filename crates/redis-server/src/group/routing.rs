@@ -7,7 +7,7 @@ use electrode_vr::Time;
 
 use super::writes::Lane;
 use super::{RedisServer, disks, old_levels};
-use crate::request::{Contents, Kind, Outcome, Request, State, UNCONFIRMED};
+use crate::request::{Contents, Event, Kind, Outcome, Request, State, UNCONFIRMED};
 
 pub(super) const NOT_READY: &str = "this replica isn't ready: ask another";
 
@@ -40,10 +40,8 @@ pub(super) enum Route {
     Refuse { first: usize },
     /// It needs nothing.
     Done,
-    /// It waits until so many backups have the connection's writes.
-    AwaitBackups { backups: u32, until: Option<Time> },
-    /// It waits until a quorum's disks have them.
-    AwaitDisks { until: Option<Time> },
+    /// It waits for this event, or until that time.
+    Await(Event, Option<Time>),
     /// It waits until this replica has the present settings.
     AwaitSettings,
     /// Its op changes the cluster.
@@ -54,8 +52,7 @@ pub(super) enum Route {
 fn route(request: &Request, conditions: &Conditions) -> Route {
     match request.kind {
         Kind::Cluster { .. } => return Route::Cluster,
-        Kind::Wait { backups, until } => return Route::AwaitBackups { backups, until },
-        Kind::Sync { until } => return Route::AwaitDisks { until },
+        Kind::Await(event, until) => return Route::Await(event, until),
         Kind::Settings => return Route::AwaitSettings,
         Kind::Barrier if !conditions.is_normal => return Route::Hold(NOT_READY),
         Kind::Commands | Kind::Transaction | Kind::Barrier => {}
@@ -146,10 +143,7 @@ impl RedisServer {
                 }
             }
             Route::Done => self.end(id, Outcome::DONE),
-            Route::AwaitBackups { backups, until } => {
-                self.waits.push(id, backups, self.service.now, until)
-            }
-            Route::AwaitDisks { until } => self.await_disks(id, until),
+            Route::Await(event, until) => self.begin_wait(id, event, until),
             Route::AwaitSettings => self.await_settings(id),
             Route::Cluster => {
                 let Kind::Cluster { op, awaits_end } = &request.kind else {

@@ -1,11 +1,14 @@
-//! WAIT for more backups than a quorum needs. Only the primary knows which of them have a write.
+//! Requests that wait for an [`Event`]. For example, WAIT may want more backups than a quorum needs, and only the
+//! primary knows which of them have a write.
+//!
+//! Each wait ends by itself, also without a timeout. Neither a client that hangs up nor a drain withdraws it.
 
 use electrode_driver::Local;
 use electrode_store::answer::Answer;
 use electrode_vr::{OpNumber, Time};
 
 use super::{MS, RedisServer};
-use crate::request::Outcome;
+use crate::request::{Event, Outcome};
 
 /// The acknowledgements are looked at after this time, in nanoseconds, and then less and less often.
 const FIRST_PAUSE: u64 = MS / 20;
@@ -26,16 +29,6 @@ struct Wait {
 }
 
 impl Waits {
-    pub(super) fn push(&mut self, id: u64, backups: u32, now: Time, until: Option<Time>) {
-        self.0.push(Wait {
-            id,
-            backups,
-            since: now,
-            until,
-            op: None,
-        });
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -51,6 +44,19 @@ impl Waits {
 }
 
 impl RedisServer {
+    pub(super) fn begin_wait(&mut self, id: u64, event: Event, until: Option<Time>) {
+        match event {
+            Event::Backups(backups) => self.waits.0.push(Wait {
+                id,
+                backups,
+                since: self.service.now,
+                until,
+                op: None,
+            }),
+            Event::Synced => self.await_disks(id, until),
+        }
+    }
+
     /// Replies to those who have their backups, or all that respond, or no more time.
     pub(super) fn end_waits(&mut self, replica: &Local<'_>) {
         for mut wait in std::mem::take(&mut self.waits.0) {

@@ -17,9 +17,9 @@ use super::scripts::resolving::is_request;
 use crate::effect::{TailWrite, Write};
 use crate::ids::{MAX_REPLICAS, OpNumber, ReplicaId, Time, Token};
 use crate::message::{PrepareHeld, PrepareOk, Reply, SyncPolicy, Syncing};
-use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
+use crate::terms::Feature;
 
 pub use exposure::LOSS_WINDOW_NS;
 pub(super) use flag::DirtyFlag;

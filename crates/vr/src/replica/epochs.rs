@@ -21,9 +21,9 @@ use crate::epoch::{Epoch, GroupReply, Member, Standing, Wish};
 use crate::ids::{ClientId, LifeSign, OpNumber, ReplicaId, View};
 use crate::members::Members;
 use crate::message::{Entry, NewEpoch, PreVote, Reply};
-use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
+use crate::terms::Feature;
 
 impl Replica<'_> {
     /// The present epoch.

@@ -8,33 +8,14 @@ use super::state_transfer::follower::Follower;
 use super::state_transfer::state_source::Shown;
 use crate::ids::{LifeSign, Nonce, OpNumber, Time};
 use crate::rules::{Rule, kept};
-use crate::terms::{DIGESTS, FOUNDS, IN_MEMORY, INCARNATIONS, LEASES, Past, SYNCED, Terms};
-
-/// A part of the protocol that earlier releases lack.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Feature {
-    /// Members have incarnations.
-    Incarnations,
-    /// Replicas compare their states' digests.
-    Digests,
-    /// Read indexes and renewals of the lease.
-    Leases,
-    /// Adaptive durability.
-    Receipts,
-    /// A primary reports which ops a quorum has synced.
-    Synced,
-}
-
-/// The settings by which a release announces each [`Feature`], in that order. Receipts have no
-/// setting of their own, since one release has brought them and `FOUNDS`.
-const SETTINGS: [&str; 5] = [INCARNATIONS, DIGESTS, LEASES, FOUNDS, SYNCED];
+use crate::terms::{Feature, Features, IN_MEMORY, Past, Terms};
 
 /// What a replica's settings show of its process.
 #[derive(Clone, Copy, Debug, Hash)]
 struct Release {
     /// The highest level of operations that it knows. `None`: it has no epochs.
     level: Option<u32>,
-    features: [bool; SETTINGS.len()],
+    features: Features,
     is_in_memory: bool,
 }
 
@@ -90,14 +71,14 @@ impl Peer {
     pub(super) fn on_terms(&mut self, terms: &Terms) {
         self.release = Some(Release {
             level: terms.level(),
-            features: SETTINGS.map(|name| terms.has(name)),
+            features: terms.features(),
             is_in_memory: terms.has(IN_MEMORY),
         });
     }
 
     /// Whether its release has this feature. `None`: it hasn't sent its settings.
     pub(super) fn knows(&self, feature: Feature) -> Option<bool> {
-        Some(self.release?.features[feature as usize])
+        Some(self.release?.features.contains(feature))
     }
 
     /// The highest level of operations that its release knows. `None`: it hasn't sent its settings,
@@ -151,8 +132,8 @@ mod tests {
         assert!(!peer.is_in_memory());
         peer.on_terms(
             &terms
-                .without(FOUNDS)
-                .without(DIGESTS)
+                .without(crate::FOUNDS)
+                .without("digests")
                 .with(IN_MEMORY, "yes"),
         );
         assert_eq!(known(&peer), [true, false, true, false].map(Some));

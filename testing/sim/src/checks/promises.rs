@@ -1,9 +1,6 @@
 //! A view is on disk before any message of it leaves, and before the programs are armed for it. No
 //! promise is taken back, across restarts either.
 
-use electrode_vr::message::{
-    Alive, AliveOk, Commit, DoViewChange, PrepareOk, Resign, StartView, StartViewChange,
-};
 use electrode_vr::{Message, Promise, Snapshot, Status, View};
 
 use super::{Rule, Verdict};
@@ -50,17 +47,20 @@ pub(crate) fn arming(node: usize, view: View, disk: Option<Promise>) -> Verdict 
 /// A message that names a view as its sender's own may leave only when that view is the promised
 /// one.
 pub(crate) fn sent(message: &Message, disk: Option<Promise>, node: usize) -> Verdict {
-    let view = match message {
-        Message::PrepareOk(PrepareOk { view, .. })
-        | Message::Commit(Commit { view, .. })
-        | Message::Alive(Alive { view, .. })
-        | Message::AliveOk(AliveOk { view, .. })
-        | Message::Resign(Resign { view, .. })
-        | Message::StartViewChange(StartViewChange { view })
-        | Message::DoViewChange(DoViewChange { view, .. })
-        | Message::StartView(StartView { view, .. }) => *view,
-        Message::Prepare(prepare) => prepare.view,
-        _ => return Ok(()),
+    // These name a view that the sender proposes or has left, or they commit it to nothing.
+    let is_exempt = matches!(
+        message,
+        Message::PreVote(_)
+            | Message::PreVoteOk(_)
+            | Message::GetState(_)
+            | Message::NewState(_)
+            | Message::GetCheckpoint(_)
+            | Message::CheckpointChunk(_)
+            | Message::Recovery(_)
+            | Message::NewEpoch(_)
+    );
+    let Some(view) = message.view().filter(|_| !is_exempt) else {
+        return Ok(());
     };
     if disk.map(|promise| promise.view) == Some(view) {
         return Ok(());

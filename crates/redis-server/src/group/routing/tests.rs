@@ -81,8 +81,7 @@ fn each_request_has_its_route() {
         (of_kind(Kind::Barrier), lagging, plain),
         (of_kind(Kind::Barrier), changing, Route::Hold(NOT_READY)),
         (of_kind(Kind::Settings), starting, Route::AwaitSettings),
-        (of_kind(Kind::Sync { until }), starting, Route::AwaitDisks { until }),
-        (of_kind(Kind::Wait { backups: 2, until }), starting, Route::AwaitBackups { backups: 2, until }),
+        (of_kind(Kind::Await(Event::Synced, until)), starting, Route::Await(Event::Synced, until)),
         (of_kind(Kind::Cluster { op: Box::new(electrode_store::cluster::Op::Leave), awaits_end: false }), usual, Route::Cluster),
         // Old levels.
         (request("get k"), at(level::BATCHES), Route::Read),

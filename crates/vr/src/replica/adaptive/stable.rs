@@ -4,8 +4,8 @@ use crate::epoch::GroupReply;
 use crate::ids::{OpNumber, ReplicaId};
 use crate::message::{GetSynced, Synced};
 use crate::replica::Replica;
-use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
+use crate::terms::Feature;
 
 impl Replica<'_> {
     /// The last committed op that a quorum has on disk, as far as this replica knows. The log may begin after it.

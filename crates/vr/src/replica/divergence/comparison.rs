@@ -13,9 +13,9 @@ use crate::members::Members;
 use crate::message::StateDigests;
 use crate::pieces::Pieces;
 use crate::replica::Replica;
-use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::{Divergence, Status};
+use crate::terms::Feature;
 
 /// How many samples a replica keeps and reports.
 const SAMPLES: usize = 8;

@@ -7,9 +7,9 @@ use crate::ids::{OpNumber, ReplicaId, Time};
 use crate::message::Receipt;
 use crate::replica::Replica;
 use crate::replica::durability::wait::Wait;
-use crate::replica::peer::Feature;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
+use crate::terms::Feature;
 
 /// A backup reports a wait for its disk from this length on, and again at this interval.
 const SLOW_NS: u64 = 50_000_000;

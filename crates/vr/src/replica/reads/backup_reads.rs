@@ -7,11 +7,11 @@ use crate::message::{ReadIndex, Receipt, Reply};
 use crate::payload::Payload;
 use crate::replica::Replica;
 use crate::replica::normal::requests::Asker;
-use crate::replica::peer::Feature;
 use crate::replica::reads::conflicts::Conflicts;
 use crate::replica::reads::holder::{Holder, Leased};
 use crate::rules::{Rule, kept};
 use crate::status::Status;
+use crate::terms::Feature;
 
 /// What a read waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

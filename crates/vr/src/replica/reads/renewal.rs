@@ -3,9 +3,9 @@
 use crate::ids::{LifeSign, ReplicaId, Time};
 use crate::message::{Renew, RenewOk};
 use crate::replica::Replica;
-use crate::replica::peer::Feature;
 use crate::replica::reads::lease::DRIFT;
 use crate::rules::{Rule, kept};
+use crate::terms::Feature;
 
 /// A primary's renewals.
 #[derive(Clone, Copy, Debug, Default, Hash)]
