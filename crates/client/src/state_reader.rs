@@ -187,6 +187,8 @@ impl StateReader {
             reader: self.name,
             offset,
             count: PIECE,
+            // The last request releases whichever checkpoint the replica keeps for this reader.
+            of: (offset != u64::MAX).then_some(self.checkpoint.digest),
         }
     }
 

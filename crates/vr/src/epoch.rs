@@ -95,6 +95,10 @@ pub enum Wish {
         offset: u64,
         /// How many bytes it has at most. The replica may give fewer.
         count: u32,
+        /// The digest of the checkpoint. A replica that has dropped it takes another one for a late copy of the reader's
+        /// first request. The digest follows the other fields' bytes, where releases before 0.6.0 ignore it.
+        #[serde(skip)]
+        of: Option<Digest>,
     },
     /// As [`Wish::Checkpoint`], with the log after it, committed or not. This works without a quorum.
     Everything {
@@ -125,13 +129,21 @@ impl Wish {
     /// The bytes of the op.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("memory takes a list")
+        let mut bytes = postcard::to_allocvec(self).expect("memory takes a list");
+        if let Wish::Piece { of: Some(of), .. } = self {
+            bytes.extend(of.0.to_le_bytes());
+        }
+        bytes
     }
 
     /// Reads an op; `None` if it is none of these.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Wish> {
-        postcard::from_bytes(bytes).ok()
+        let (mut request, rest) = postcard::take_from_bytes(bytes).ok()?;
+        if let Wish::Piece { of, .. } = &mut request {
+            *of = rest.first_chunk().map(|of| Digest(u64::from_le_bytes(*of)));
+        }
+        Some(request)
     }
 }
 

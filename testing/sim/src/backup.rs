@@ -69,10 +69,11 @@ impl Backup {
                 reader,
                 from: OpNumber(0),
             },
-            Some(_) => Wish::Piece {
+            Some(shown) => Wish::Piece {
                 reader,
                 offset: self.content.len() as u64,
                 count: PIECE,
+                of: Some(shown.digest),
             },
         };
         let (op, request) = (wish.encode(), RequestNumber(1));

@@ -58,8 +58,9 @@ impl Replica<'_> {
                 reader,
                 offset,
                 count,
+                of,
             }) => {
-                if let Some(reply) = self.read_piece(reader, offset, count) {
+                if let Some(reply) = self.read_piece(reader, of, offset, count) {
                     self.reply_group(asker, reply);
                 }
                 return;

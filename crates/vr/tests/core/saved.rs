@@ -23,6 +23,7 @@ fn piece_at(offset: u64) -> Wish {
         reader: READER,
         offset,
         count: 16,
+        of: None,
     }
 }
 
@@ -92,6 +93,34 @@ fn a_checkpoint_is_read_while_ops_go_on_and_by_one_reader_at_a_time() {
     assert!(matches!(over, Some(GroupReply::Refused(_))), "{over:?}");
     let next = group.wish(keeps(Nonce(6), 0));
     assert!(matches!(next, Some(GroupReply::Checkpoint(_))), "{next:?}");
+}
+
+#[test]
+fn a_late_copy_of_a_readers_first_request_gives_it_no_bytes_of_another_checkpoint() {
+    let mut group = Group::of(3);
+    group.works();
+    let Some(GroupReply::Checkpoint(shown)) = group.wish(keeps(READER, 0)) else {
+        panic!("no checkpoint");
+    };
+    let next = Wish::Piece {
+        reader: READER,
+        offset: 0,
+        count: 16,
+        of: Some(shown.digest),
+    };
+    assert!(
+        next.encode().starts_with(&piece_at(0).encode()),
+        "earlier releases read it"
+    );
+    assert!(matches!(
+        group.wish(next.clone()),
+        Some(GroupReply::Piece(_))
+    ));
+    // The replica drops the checkpoint, as it does at a repair or a restart.
+    group.pass(10_001);
+    group.works();
+    group.wish(keeps(READER, 0));
+    assert!(matches!(group.wish(next), Some(GroupReply::Refused(_))));
 }
 
 #[test]

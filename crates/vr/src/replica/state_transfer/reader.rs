@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use crate::epoch::{GroupReply, Shown};
-use crate::ids::{Nonce, OpNumber, Time};
+use crate::ids::{Digest, Nonce, OpNumber, Time};
 use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::state_transfer::checkpoint::Checkpoint;
@@ -162,10 +162,13 @@ impl Replica<'_> {
     pub(in crate::replica) fn read_piece(
         &mut self,
         name: Nonce,
+        of: Option<Digest>,
         offset: u64,
         count: u32,
     ) -> Option<GroupReply> {
-        let Some(reader) = self.checkpoints.exported.hear(name, self.now) else {
+        let reader = self.checkpoints.exported.hear(name, self.now);
+        let is_meant = |reader: &&Reader| of.is_none_or(|of| of == reader.checkpoint.digest);
+        let Some(reader) = reader.filter(is_meant) else {
             let why = "this replica doesn't keep that checkpoint any more";
             return Some(GroupReply::Refused(why.into()));
         };
