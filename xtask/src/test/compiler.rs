@@ -17,6 +17,9 @@ const INNER_WRAPPER: &str = "ELECTRODE_INNER_RUSTC_WRAPPER";
 /// The crates whose unit tests compute for longer than their optimisation takes.
 const OPTIMISED: &[&str] = &["electrode_sim", "electrode_store"];
 
+/// Other test targets of optimised packages that compute little themselves.
+const UNOPTIMISED: &[&str] = &["bpf_asm", "exchange", "operator", "wire"];
+
 /// Makes this cargo call rustc through xtask.
 pub(super) fn wrap(cargo: &mut Command) -> Result<()> {
     let xtask = env::current_exe().context("the path of xtask")?;
@@ -33,9 +36,10 @@ pub(crate) fn exec_if_wrapper() -> Option<Error> {
     Some(Error::new(error).context("starting rustc"))
 }
 
-/// Unit tests have the name of their crate. So do bpf-asm's other tests, which are long and compute little themselves.
+/// Unit tests have the name of their crate.
 fn is_unoptimised(target: &str) -> bool {
-    target == "bpf_asm" || target.starts_with("electrode_") && !OPTIMISED.contains(&target)
+    UNOPTIMISED.contains(&target)
+        || target.starts_with("electrode_") && !OPTIMISED.contains(&target)
 }
 
 /// The command for this call of rustc.
