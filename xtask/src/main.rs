@@ -146,15 +146,6 @@ fn exit(done: Result<()>) -> ExitCode {
 /// Features that are off by default: commands with dependencies that their libraries don't need.
 const FEATURES: &[&str] = &["--features", "bpf-asm/cli,electrode/testing"];
 
-/// The targets that tests need. The other examples are compiled into tests, and linted.
-const TEST_TARGETS: &[&str] = &[
-    "--tests",
-    "--bins",
-    "--example=client",
-    "--example=counter",
-    "--example=election",
-];
-
 fn fix() -> Result<()> {
     let clippy = ["clippy", "--workspace", "--all-targets", "--fix"];
     Part::new("lints").cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat())?;

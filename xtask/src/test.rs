@@ -9,8 +9,8 @@ mod schedule;
 mod suite;
 mod tiers;
 
+use std::env;
 use std::process::Command;
-use std::{env, panic, thread};
 
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
@@ -21,11 +21,11 @@ use crate::cargo::{Part, cargo};
 use crate::tools::{self, Needed};
 use report::Report;
 use sandbox::Sandbox;
-use schedule::Planned;
-use suite::{Mode, Suite};
+use schedule::Schedule;
+use suite::{Size, Suite, Suites};
 use tiers::Tier;
 
-/// install what is missing, build, and run the tests, fastest first
+/// install what is missing, build, and run the tests
 #[derive(FromArgs, Debug)]
 #[argh(subcommand, name = "test")]
 pub(crate) struct Test {
@@ -53,10 +53,10 @@ pub(crate) struct Gate {}
 
 pub(crate) fn test(arguments: &Test) -> Result<()> {
     let mut report = Report::open()?;
-    let suites = || {
-        let mut suites = build(Needed::Tests)?;
+    let suites = |build| {
+        let mut suites = prepare(Needed::Tests, build)?;
         if let Some(setup) = arguments.setup {
-            suites = under(&suites, setup);
+            suites = suites.map(|suite| suite.under(setup))?;
         }
         if arguments.sandbox {
             sandboxed(&suites)
@@ -71,31 +71,35 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
             bail!("--all includes the set-ups: give no --setup with it")
         }
         (Some(filter), false) => {
-            let suites = suites()?;
-            let chosen = |suite: &Suite, test: &str| suite.qualified(test).contains(filter);
-            if run(&suites, chosen, Mode::Scaled, &mut report)? == 0 {
+            let suites = suites(Suites::build_all)?;
+            let chosen = |test: &str| test.contains(filter) && tiers::of(test) != Tier::Child;
+            let mut tests = suites.all()?.flat_map(Suite::qualified_tests);
+            if !tests.any(|test| chosen(&test)) {
                 bail!("no test has {filter:?} in its `package/target::name`");
             }
+            run(Schedule::of(&suites, &chosen), &mut report)?;
         }
         (None, false) => {
-            let suites = suites()?;
-            let chosen = |suite: &Suite, test: &str| {
-                matches!(
-                    tiers::of(&suite.qualified(test)),
-                    Tier::Default | Tier::Scaled
-                )
-            };
-            run(&suites, chosen, Mode::Scaled, &mut report)?;
+            let suites = suites(Suites::build_system)?;
+            run(Schedule::of(&suites, &tiers::is_default), &mut report)?;
         }
         (None, true) => {
-            let suites = build(Needed::Gate)?;
-            with_checks(&suites, &mut report, "--all", |report| {
-                run(&suites, |_, _| true, Mode::Full, report)?;
-                for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
-                    run(&under(&suites, setup), |_, _| true, Mode::Full, report)?;
-                }
-                Ok(())
-            })?;
+            let suites = prepare(Needed::Gate, Suites::build_all)?;
+            let everything = Schedule {
+                size: Size::Long,
+                ..Schedule::of(&suites, &|_| true)
+            };
+            with_checks(everything, tiers::needs_sandbox, "--all", &mut report)?;
+            for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
+                let suites = &suites.map(|suite| suite.under(setup))?;
+                run(
+                    Schedule {
+                        suites,
+                        ..everything
+                    },
+                    &mut report,
+                )?;
+            }
             report.command("mutations", &mut xtask(&["sim", "--mutations"])?);
             report.command("installation", &mut xtask(&["install"])?);
         }
@@ -105,114 +109,84 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
 
 pub(crate) fn gate() -> Result<()> {
     let mut report = Report::open()?;
-    let suites = build(Needed::Gate)?;
-    let chosen = |suite: &Suite, test: &str| {
-        matches!(tiers::of(&suite.qualified(test)), Tier::Scaled | Tier::Gate)
+    let suites = prepare(Needed::Gate, Suites::build_all)?;
+    let chosen = |test: &str| tiers::of(test) == Tier::Gate;
+    let schedule = Schedule {
+        size: Size::Full,
+        ..Schedule::of(&suites, &chosen)
     };
-    with_checks(&suites, &mut report, "--test", |report| {
-        run(&suites, chosen, Mode::Full, report).map(drop)
-    })?;
+    with_checks(schedule, tiers::samples_sandbox, "--test", &mut report)?;
     report.close()
 }
 
-/// Installs the tools and builds the test binaries. Returns them, fastest first.
-fn build(needed: Needed) -> Result<Vec<Suite>> {
+/// Installs the tools and builds test binaries.
+fn prepare(needed: Needed, build: fn() -> Result<Suites>) -> Result<Suites> {
     Part::new("tools").run(|| tools::provide(needed))?;
-    let mut suites = Part::new("build").run(Suite::build)?;
-    let names = suites.iter().flat_map(Suite::qualified_tests);
-    tiers::check(&names.collect::<Vec<_>>())?;
-    suites.sort_by_key(|suite| tiers::order(&suite.name));
-    Ok(suites)
+    Part::new("build").run(build)
 }
 
-/// Runs the chosen tests of each suite. Returns their number.
-fn run(
-    suites: &[Suite],
-    chosen: impl Fn(&Suite, &str) -> bool,
-    mode: Mode,
-    report: &mut Report,
-) -> Result<usize> {
-    let runs_programs = |suite: &Suite| {
-        let mut tests = suite.tests.iter().filter(|test| chosen(suite, test));
-        tests.any(|test| tiers::of(&suite.qualified(test)) == Tier::Programs)
-    };
-    if suites.iter().any(runs_programs) {
+/// Provides what the chosen system tests start, and runs the schedule.
+fn run(schedule: Schedule<'_>, report: &mut Report) -> Result<()> {
+    let tests = schedule.suites.system.qualified_tests();
+    let tests: Vec<_> = tests.filter(|test| (schedule.chosen)(test)).collect();
+    if tests.iter().any(|test| tiers::of(test) == Tier::Programs) {
         report.check("programs", Part::new("programs").run(programs::install));
     }
-    let mut planned: Vec<Planned<'_>> = Vec::new();
-    for suite in suites {
-        let is_test = |test| tiers::of(&suite.qualified(test)) != Tier::Child;
-        let tests = suite.tests.iter().map(String::as_str);
-        let tests = tests.filter(|test| is_test(test) && chosen(suite, test));
-        planned.push((suite, tests.collect()));
-    }
-    planned.retain(|(_, tests)| !tests.is_empty());
-    let upgrades = |(suite, tests): &Planned<'_>| {
-        tests
-            .iter()
-            .map(|test| suite.qualified(test))
-            .any(|test| tiers::UPGRADES.iter().any(|start| test.starts_with(start)))
-    };
-    if planned.iter().any(upgrades) {
+    if tests.iter().any(|test| tiers::upgrades(test)) {
         report.check(
             "previous release",
             Part::new("previous release").run(crate::chaos::provide_previous),
         );
     }
-    let count = planned.iter().map(|(_, tests)| tests.len()).sum();
-    Part::new("tests").run(|| schedule::run(planned, mode, report))?;
-    Ok(count)
+    Part::new("tests").run(|| schedule.run(report))
 }
 
-fn under(suites: &[Suite], setup: Setup) -> Vec<Suite> {
-    suites.iter().map(|suite| suite.under(setup)).collect()
-}
-
-fn sandboxed(suites: &[Suite]) -> Result<Vec<Suite>> {
+fn sandboxed(suites: &Suites) -> Result<Suites> {
     let sandbox = Sandbox::prepare()?;
-    Ok(suites.iter().map(|suite| suite.inside(&sandbox)).collect())
+    suites.map(|suite| suite.inside(&sandbox))
 }
 
-/// The default tier in the sandbox, except for what only computes. Skips are expected there, and its
-/// tests are counted already, so it has a report of its own.
-fn repeat_in_sandbox(suites: &[Suite]) -> Result<()> {
+/// Repeats tests in the sandbox. Skips are expected there, and the tests are counted already, so it has a
+/// report of its own.
+fn repeat_in_sandbox(suites: &Suites, chosen: fn(&str) -> bool) -> Result<()> {
     let mut report = Report::default();
-    let chosen = |suite: &Suite, test: &str| tiers::needs_sandbox(&suite.qualified(test));
-    run(&sandboxed(suites)?, chosen, Mode::Scaled, &mut report)?;
+    Schedule::of(&sandboxed(suites)?, &chosen).run(&mut report)?;
     report.failures()
 }
 
-/// Runs `tests`, and the rest of the gate with the VM scenarios that the flag `machines` selects.
+/// Runs the schedule with the rest of the gate. That repeats the tests `in_sandbox`, and runs the VM scenarios that
+/// the flag `machines` selects.
 fn with_checks(
-    suites: &[Suite],
-    report: &mut Report,
+    schedule: Schedule<'_>,
+    in_sandbox: fn(&str) -> bool,
     machines: &str,
-    tests: impl FnOnce(&mut Report) -> Result<()>,
+    report: &mut Report,
 ) -> Result<()> {
-    // Tests of groups mostly wait, so the lints get the CPU time that those leave.
-    let mut verify = Command::new("nice");
-    verify.args(["-n", "19"]).arg(xtask(&[])?.get_program());
-    thread::scope(|scope| {
-        let verifying = scope.spawn(|| tools::output_of(verify.arg("verify")));
-        tests(report)?;
-        let repeated = Part::new("sandbox").run(|| repeat_in_sandbox(suites));
+    let foreground = |report: &mut Report| {
+        let repeated = Part::new("sandbox").run(|| repeat_in_sandbox(schedule.suites, in_sandbox));
         report.check("sandbox", repeated);
-        let verified = verifying
-            .join()
-            .unwrap_or_else(|it| panic::resume_unwind(it));
+        let mut doc_tests = cargo();
+        doc_tests.args(["test", "--quiet", "--doc", "--workspace", "--no-fail-fast"]);
+        doc_tests.args(["--profile", "ci"]).args(FEATURES);
+        // Both of the next steps may install packages, so they don't overlap.
+        report.command("nix", &mut xtask(&["nix"])?);
+        report.commands([
+            ("virtual machines", &mut xtask(&["vm", machines])?),
+            ("doc tests", &mut doc_tests),
+        ]);
+        Ok(())
+    };
+    let background = |report: &mut Report| {
+        let verified = tools::output_of(&mut xtask(&["verify"])?);
         report.check("verify", verified.map(|output| print!("{output}")));
-        anyhow::Ok(())
-    })?;
-    let mut doc_tests = cargo();
-    doc_tests.args(["test", "--quiet", "--doc", "--workspace", "--no-fail-fast"]);
-    doc_tests.args(["--profile", "ci"]).args(FEATURES);
-    // Both of the next steps may install packages, so they don't overlap.
-    report.command("nix", &mut xtask(&["nix"])?);
-    report.commands([
-        ("virtual machines", &mut xtask(&["vm", machines])?),
-        ("doc tests", &mut doc_tests),
-    ]);
-    Ok(())
+        Ok(())
+    };
+    let schedule = Schedule {
+        foreground: &foreground,
+        background: &background,
+        ..schedule
+    };
+    run(schedule, report)
 }
 
 /// Another task, as a process whose output can be read.

@@ -21,6 +21,9 @@ pub const SKIPPED: &str = "SKIPPED: ";
 /// The environment variable that selects full-size random searches. The gate sets it.
 pub const FULL: &str = "ELECTRODE_TEST_FULL";
 
+/// The environment variable that doubles the longest searches. `cargo xtask test --all` sets it.
+pub const LONG: &str = "ELECTRODE_TEST_LONG";
+
 /// Reports the calling test, or a part of it, as skipped. Call it on the test's own thread, which
 /// has the test's name.
 pub fn skip(reason: &str) {
@@ -79,4 +82,11 @@ pub fn is_full() -> bool {
 #[must_use]
 pub fn cases(full: u64) -> u64 {
     if is_full() { full } else { full.div_ceil(10) }
+}
+
+/// The same for a search whose cases take a second each: `cargo xtask test --all` tries twice as many.
+#[must_use]
+pub fn long_cases(full: u64) -> u64 {
+    let factor = if env::var_os(LONG).is_some() { 2 } else { 1 };
+    factor * cases(full)
 }

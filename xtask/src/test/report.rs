@@ -89,6 +89,13 @@ impl Report {
         });
     }
 
+    /// Adds the results of another lane.
+    pub(super) fn merge(&mut self, other: Report) {
+        self.passed += other.passed;
+        self.failed.extend(other.failed);
+        self.skipped.extend(other.skipped);
+    }
+
     /// Records a check that has no tests.
     pub(super) fn check(&mut self, name: &str, result: Result<()>) {
         if let Err(error) = result {

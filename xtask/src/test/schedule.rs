@@ -1,44 +1,134 @@
-//! Runs suites one after the other, and those that only compute beside the last.
+//! Runs suites in two lanes, so that no CPU idles while real groups wait for their timeouts.
+//!
+//! The foreground runs the system tests, and then the other tests that depend on real time. The
+//! background has the lowest priority: it compiles the remaining test binaries, and runs the tests
+//! that only compute. Tests that need the machine to themselves run when both lanes have ended.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{panic, thread};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::report::Report;
-use super::suite::{Mode, Suite};
-use super::tiers::COMPUTING;
+use super::suite::{Size, Suite, Suites};
+use super::tiers::{self, Lane, Tier};
 
-/// A suite with those of its tests that are to run.
-pub(super) type Planned<'s> = (&'s Suite, Vec<&'s str>);
+/// Work other than suites, which a lane also does.
+pub(super) type Checks<'c> = &'c (dyn Fn(&mut Report) -> Result<()> + Sync);
 
-pub(super) fn run(mut planned: Vec<Planned<'_>>, mode: Mode, report: &mut Report) -> Result<()> {
-    let Some((last, last_tests)) = planned.pop() else {
-        return Ok(());
-    };
-    // At full size they take longer than the last suite, and use all CPUs.
-    let (beside, before): (Vec<_>, Vec<_>) = planned
-        .into_iter()
-        .partition(|(suite, _)| mode != Mode::Full && COMPUTING.contains(&suite.name.as_str()));
-    for (suite, tests) in before {
-        report.suite(&suite.title(), &suite.run(&tests, mode, || ())?);
+/// One run of tests.
+#[derive(Clone, Copy)]
+pub(super) struct Schedule<'s> {
+    pub(super) suites: &'s Suites,
+    /// The choice of tests, by `package/target::name`.
+    pub(super) chosen: &'s (dyn Fn(&str) -> bool + Sync),
+    pub(super) size: Size,
+    /// Checks that depend on real time. They follow the foreground's suites.
+    pub(super) foreground: Checks<'s>,
+    /// Checks that only compute. They precede the background's suites.
+    pub(super) background: Checks<'s>,
+}
+
+impl<'s> Schedule<'s> {
+    /// A run without checks, and with random searches at a tenth of their size.
+    pub(super) fn of(suites: &'s Suites, chosen: &'s (dyn Fn(&str) -> bool + Sync)) -> Self {
+        Schedule {
+            suites,
+            chosen,
+            size: Size::Tenth,
+            foreground: &|_| Ok(()),
+            background: &|_| Ok(()),
+        }
     }
-    let outcome = thread::scope(|scope| {
-        let mut computing = Some(scope.spawn(|| -> Result<()> {
-            for (suite, tests) in beside {
-                report.suite(&suite.title(), &suite.run(&tests, Mode::Beside, || ())?);
+
+    pub(super) fn run(&self, report: &mut Report) -> Result<()> {
+        // The number of suites that the background has begun. The foreground takes some when it is done.
+        let begun = AtomicUsize::new(0);
+        let compute = |report: &mut Report| {
+            let suites: Vec<_> = self.suites.all()?.collect();
+            while let Some(suite) = suites.get(begun.fetch_add(1, Ordering::Relaxed)) {
+                self.run_suite(suite, Lane::Background, report)?;
             }
             Ok(())
-        }));
-        let mut computed = Ok(());
-        let mut join = || {
-            if let Some(thread) = computing.take() {
-                computed = thread.join().unwrap_or_else(|it| panic::resume_unwind(it));
-            }
         };
-        let outcome = last.run(&last_tests, mode, &mut join);
-        join();
-        computed.and(outcome)
-    })?;
-    report.suite(&last.title(), &outcome);
-    Ok(())
+        let foreground = |report: &mut Report| {
+            self.run_suite(&self.suites.system, Lane::Foreground, report)?;
+            for suite in self.suites.others()? {
+                self.run_suite(suite, Lane::Foreground, report)?;
+            }
+            (self.foreground)(report)?;
+            compute(report)
+        };
+        let background = |report: &mut Report| {
+            (self.background)(report)?;
+            compute(report)
+        };
+        in_lanes(&foreground, &background, report)?;
+        for suite in self.suites.all()? {
+            self.run_suite(suite, Lane::Exclusive, report)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the chosen tests that a suite has in this lane.
+    fn run_suite(&self, suite: &Suite, lane: Lane, report: &mut Report) -> Result<()> {
+        let is_due = |test: &&str| {
+            let name = suite.qualified(test);
+            tiers::lane(&name) == lane && tiers::of(&name) != Tier::Child && (self.chosen)(&name)
+        };
+        let tests = suite.tests.iter().map(String::as_str);
+        let tests: Vec<_> = tests.filter(is_due).collect();
+        // Without a name, a binary would run all its tests.
+        if !tests.is_empty() {
+            report.suite(&suite.title(), &suite.run(&tests, self.size, lane)?);
+        }
+        Ok(())
+    }
+}
+
+/// Runs both at once. The background's processes get only the CPU time that the foreground's leave.
+fn in_lanes(foreground: Checks<'_>, background: Checks<'_>, report: &mut Report) -> Result<()> {
+    thread::scope(|scope| {
+        let lane = scope.spawn(|| {
+            // On Linux a thread has its own priority, and its child processes inherit that.
+            rustix::process::setpriority_process(None, 19).context("lowering the priority")?;
+            let mut own = Report::default();
+            background(&mut own).map(|()| own)
+        });
+        foreground(report)?;
+        let joined = lane.join();
+        report.merge(joined.unwrap_or_else(|cause| panic::resume_unwind(cause))?);
+        Ok(())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+    use std::sync::Barrier;
+
+    use super::*;
+    use crate::tools::output_of;
+
+    #[test]
+    fn both_lanes_run_at_once_and_count_and_only_the_background_has_the_lowest_priority() {
+        let niceness = || output_of(&mut Command::new("nice")).unwrap();
+        let usual = niceness();
+        let both = Barrier::new(2);
+        let lane = |name: &str, expected: &str, report: &mut Report| {
+            both.wait();
+            assert_eq!(niceness(), expected);
+            report.check(name, Err(anyhow::anyhow!("a failure")));
+            Ok(())
+        };
+        let mut report = Report::default();
+        in_lanes(
+            &|report| lane("first", &usual, report),
+            &|report| lane("second", "19\n", report),
+            &mut report,
+        )
+        .unwrap();
+        let failures = report.failures().unwrap_err().to_string();
+        assert_eq!(failures, "FAILED first, second");
+    }
 }

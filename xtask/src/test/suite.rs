@@ -7,20 +7,19 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::thread;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use electrode_testkit::setup::{self, Setup};
 
+use super::compiler;
 use super::leftovers::{GRACE, Mark};
 use super::sandbox::Sandbox;
-use super::{compiler, tiers};
+use super::tiers::{self, Lane};
+use crate::FEATURES;
 use crate::cargo::{Executable, cargo, executables, root, target};
-use crate::{FEATURES, TEST_TARGETS};
-
-/// Tests with this in their name need the machine to themselves. They run last, one at a time.
-const EXCLUSIVE: &str = "exclusive::";
 
 /// Most tests of groups wait, so even two cores run this many at a time.
 const MIN_THREADS: usize = 6;
@@ -30,6 +29,69 @@ const MAX_THREADS: usize = 8;
 
 /// A binary that runs longer than this hangs, also on a slow machine.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+/// The programs that tests run. The other examples are compiled into tests, and linted.
+const PROGRAMS: &[&str] = &[
+    "--bins",
+    "--example=client",
+    "--example=counter",
+    "--example=election",
+];
+
+/// All test binaries of the workspace.
+#[derive(Debug)]
+pub(super) struct Suites {
+    /// The system tests. They take longest, so they start before the others are built.
+    pub(super) system: Suite,
+    others: OnceLock<Result<Vec<Suite>>>,
+}
+
+impl Suites {
+    /// Builds the system tests, and leaves the others to the first call of [`Suites::others`].
+    pub(super) fn build_system() -> Result<Suites> {
+        let system = Suite::build("--test=system")?.pop();
+        Ok(Suites {
+            system: system.context("cargo built no system tests")?,
+            others: OnceLock::new(),
+        })
+    }
+
+    /// Builds all of them in one call of cargo, which keeps more CPUs busy than two.
+    pub(super) fn build_all() -> Result<Suites> {
+        let mut others = Suite::build("--tests")?;
+        tiers::check(
+            &others
+                .iter()
+                .flat_map(Suite::qualified_tests)
+                .collect::<Vec<_>>(),
+        )?;
+        others.sort_by_key(|suite| tiers::order(&suite.name));
+        let system = others.iter().position(|suite| suite.name == "cli/system");
+        Ok(Suites {
+            system: others.remove(system.context("cargo built no system tests")?),
+            others: Ok(others).into(),
+        })
+    }
+
+    /// The suites other than the system tests, fastest first.
+    pub(super) fn others(&self) -> Result<&[Suite]> {
+        let build = || Ok(Suites::build_all()?.others()?.to_vec());
+        let built = self.others.get_or_init(build).as_deref();
+        built.map_err(|error| anyhow!("{error:#}"))
+    }
+
+    pub(super) fn all(&self) -> Result<impl Iterator<Item = &Suite>> {
+        Ok(iter::once(&self.system).chain(self.others()?))
+    }
+
+    /// The same suites, each with a change.
+    pub(super) fn map(&self, change: impl Fn(&Suite) -> Suite) -> Result<Suites> {
+        Ok(Suites {
+            system: change(&self.system),
+            others: Ok(self.others()?.iter().map(change).collect()).into(),
+        })
+    }
+}
 
 /// A test binary with the names of its tests.
 #[derive(Clone, Debug)]
@@ -43,15 +105,13 @@ pub(super) struct Suite {
     setup: Setup,
 }
 
-/// How a suite is run.
+/// The size of random searches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
-    /// With random searches at a tenth of their size.
-    Scaled,
-    /// The same, one test at a time, while another suite runs.
-    Beside,
-    /// With random searches at full size.
+pub(super) enum Size {
+    Tenth,
     Full,
+    /// Full, and twice that for the longest searches.
+    Long,
 }
 
 /// What a run printed, and whether it succeeded.
@@ -63,12 +123,13 @@ pub(super) struct Outcome {
 }
 
 impl Suite {
-    /// Builds all test binaries of the workspace.
-    pub(super) fn build() -> Result<Vec<Suite>> {
+    /// Builds the test binaries that this argument of cargo selects.
+    fn build(selection: &str) -> Result<Vec<Suite>> {
         let mut command = cargo();
-        command.args(["build", "--workspace"]);
+        // With `--workspace`, every selection has the same features, so no crate is compiled twice.
+        command.args(["build", "--workspace", selection]);
         compiler::wrap(&mut command)?;
-        let built = executables(command.args(TEST_TARGETS).args(FEATURES))?;
+        let built = executables(command.args(PROGRAMS).args(FEATURES))?;
         let tests = built.into_iter().filter(|built| built.is_test);
         tests.map(Suite::list).collect()
     }
@@ -133,51 +194,39 @@ impl Suite {
         self.tests.iter().map(|test| self.qualified(test))
     }
 
-    /// Runs these tests. Those that need the machine to themselves wait until `vacate` returns.
-    pub(super) fn run(
-        &self,
-        tests: &[&str],
-        mode: Mode,
-        mut vacate: impl FnMut(),
-    ) -> Result<Outcome> {
+    /// Runs these tests, which are all of one lane.
+    pub(super) fn run(&self, tests: &[&str], size: Size, lane: Lane) -> Result<Outcome> {
         let started = Instant::now();
         let logs = if self.sandbox.is_some() {
             "test-logs/sandbox"
         } else {
             "test-logs"
         };
-        let directory = target()?.join(logs);
+        let directory = target()?
+            .join(logs)
+            .join(format!("{lane:?}").to_lowercase());
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(self.title().replace('/', "-") + ".log");
         // A file, unlike a pipe, ends with the binary even if a failed test leaves a child behind.
         let log = File::create(&path).with_context(|| path.display().to_string())?;
-        let mut success = true;
-        for (threads, tests) in batches(tests) {
-            if tests[0].contains(EXCLUSIVE) {
-                vacate();
-            }
-            // xtask's tests write scripts, which can't be run while another thread starts a process.
-            let threads = if mode == Mode::Beside || self.name.starts_with("xtask/") {
-                1
-            } else {
-                threads
-            };
-            let mut command = self.command();
-            if mode == Mode::Full {
-                command.env(electrode_testkit::FULL, "1");
-            }
-            command.arg(format!("--test-threads={threads}"));
-            command.arg("--exact").args(tests);
-            command.stdout(log.try_clone()?).stderr(log.try_clone()?);
-            let mark = Mark::put(&mut command);
-            success &= wait(&mut command, TIMEOUT)?;
-            for process in mark.end(GRACE) {
-                writeln!(
-                    &log,
-                    "a test left this process, which was killed: {process}"
-                )?;
-                success = false;
-            }
+        let mut command = self.command();
+        if size != Size::Tenth {
+            command.env(electrode_testkit::FULL, "1");
+        }
+        if size == Size::Long {
+            command.env(electrode_testkit::LONG, "1");
+        }
+        command.arg(format!("--test-threads={}", threads(&self.name, lane)));
+        command.arg("--exact").args(tests);
+        command.stdout(log.try_clone()?).stderr(log.try_clone()?);
+        let mark = Mark::put(&mut command);
+        let mut success = wait(&mut command, TIMEOUT)?;
+        for process in mark.end(GRACE) {
+            writeln!(
+                &log,
+                "a test left this process, which was killed: {process}"
+            )?;
+            success = false;
         }
         let output = String::from_utf8_lossy(&fs::read(&path)?).into_owned();
         Ok(Outcome {
@@ -206,17 +255,18 @@ impl Suite {
     }
 }
 
-/// The tests in the order of their runs, each run with its number of threads.
-fn batches<'t>(tests: &[&'t str]) -> Vec<(usize, Vec<&'t str>)> {
+/// The number of a suite's tests that run at a time.
+fn threads(suite: &str, lane: Lane) -> usize {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let (alone, together) = tests.iter().partition(|test| test.contains(EXCLUSIVE));
-    let mut batches = vec![
-        (cores.clamp(MIN_THREADS, MAX_THREADS), together),
-        (1, alone),
-    ];
-    // Without a name, a binary would run all its tests.
-    batches.retain(|(_, tests): &(_, Vec<_>)| !tests.is_empty());
-    batches
+    // xtask's tests write scripts, which can't be run while another thread starts a process.
+    if lane == Lane::Exclusive || suite.starts_with("xtask/") {
+        1
+    } else if lane == Lane::Background {
+        // More threads would together outweigh their low priority.
+        cores
+    } else {
+        cores.clamp(MIN_THREADS, MAX_THREADS)
+    }
 }
 
 /// Whether the command succeeds. It is killed at the timeout.
@@ -241,12 +291,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tests_that_need_the_machine_run_last_and_one_at_a_time() {
-        let batches = batches(&["a::exclusive::x", "a::y", "z"]);
-        assert!(batches[0].0 >= MIN_THREADS);
-        assert_eq!(batches[0].1, ["a::y", "z"]);
-        assert_eq!(batches[1], (1, vec!["a::exclusive::x"]));
-        assert_eq!(super::batches(&["exclusive::x"]).len(), 1);
+    fn tests_that_need_the_machine_run_one_at_a_time() {
+        assert!(threads("cli/system", Lane::Foreground) >= MIN_THREADS);
+        assert_eq!(threads("cli/system", Lane::Exclusive), 1);
     }
 
     #[test]

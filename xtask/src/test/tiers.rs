@@ -9,9 +9,7 @@ use electrode_testkit::setup::Setup;
 pub(super) enum Tier {
     /// In `cargo xtask test`. A random search has a tenth of its size there (`electrode_testkit::cases`).
     Default,
-    /// There, and in the gate at full size.
-    Scaled,
-    /// Only in the gate.
+    /// Only in the gate, where a random search has its full size.
     Gate,
     /// Only in `cargo xtask test --all`.
     All,
@@ -21,14 +19,19 @@ pub(super) enum Tier {
     Child,
 }
 
-const SCALED: &[&str] = &[
-    // With the gate's clang, these also compare with the same programs in C.
-    "dataplane/kernel::",
-    "store/store::twin::",
-];
+/// The share of the machine that a test gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// The usual priority, beside other tests.
+    Foreground,
+    /// The CPU time that the foreground leaves.
+    Background,
+    /// The whole machine.
+    Exclusive,
+}
 
 /// The tests that run the previous release, which has to be built first.
-pub(super) const UPGRADES: [&str; 2] = [
+const UPGRADES: [&str; 2] = [
     "cli/system::redis::adaptive::this_release_and_the_previous",
     "cli/system::redis::cluster::machines::upgrade::",
 ];
@@ -103,7 +106,6 @@ const GATE: &[&str] = &[
     "cli/system::redis::footprint::full_disks",
     "cli/system::redis::footprint::memory_returns_although_the_history",
     "cli/system::redis::memory::",
-    "dataplane/kernel::mutation::",
     "redis-server/lib::tests::scripts::a_script_has_limits",
     "sim/lib::exhaustive::",
     "sim/lib::scenarios::",
@@ -112,6 +114,7 @@ const GATE: &[&str] = &[
     "sim/sim::redis::",
     "sim/sim::seeds::a_failed_lease_holder",
     "sim/sim::seeds::a_hundred",
+    "store/store::twin::",
     "xtask/xtask::deb::tests::the_package_of_this_build",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",
@@ -132,7 +135,7 @@ const GATE: &[&str] = &[
     "bpf-asm/bpf_asm::command::clang_s_objects",
     "bpf-asm/bpf_asm::object_llvm::",
     "bpf-asm/bpf_asm::object_load::llvm_objdump",
-    "dataplane/kernel::clang::",
+    "dataplane/kernel::",
 ];
 
 /// The tests whose groups have a set-up (testing/system/setup.rs).
@@ -150,36 +153,71 @@ const OWN_TOPOLOGY: &[&str] = &[
     "cli/system::redis::failures::",
 ];
 
-/// The suites that take more than a few seconds, fastest first. All others run before them.
+/// The suites that take more than a few seconds, fastest first. All others run before them in their lane.
 const SLOW: &[&str] = &[
-    "bpf-asm/lib",
     "vr/core",
+    "store/lib",
+    "store/memory",
+    "fastpath/interleavings",
     "lab/lab",
+    "bpf-asm/bpf_asm",
+    "store/store",
+    "dataplane/kernel",
     "sim/lib",
     "sim/sim",
-    "dataplane/kernel",
-    "bpf-asm/bpf_asm",
-    "cli/system",
 ];
 
-/// Suites that only compute. `cargo xtask test` runs them beside the last one, which mostly waits.
-pub(super) const COMPUTING: &[&str] = &["fastpath/interleavings", "sim/sim"];
+/// The tests that only compute. They use no command, socket or real time, so they pass however long they wait for a CPU.
+const COMPUTING: &[&str] = &[
+    "fastpath/",
+    "journal/",
+    "parts/",
+    "sim/",
+    "store/lib",
+    "store/memory",
+    "store/store::twin::",
+    "transport/",
+    "vr/",
+    "wire/",
+];
 
-/// Further suites that use no file, command or socket.
-const PURE: &[&str] = &["parts/", "sim/operator", "store/lib", "transport/", "vr/"];
+/// The tests that the gate repeats in the sandbox: quick ones that read the repository's files, or start other commands.
+const SANDBOX_SAMPLE: &[&str] = &[
+    "cli/electrode",
+    "cli/system::cli::",
+    "cli/system::dev::quick_start::",
+    "cli/system::recovery::recipes::",
+    "config/",
+    "lab/",
+    "xtask/",
+];
+
+/// Every table, for [`check`].
+const TABLES: [&[&str]; 9] = [
+    ALL,
+    PROGRAMS,
+    CHILDREN,
+    GATE,
+    SLOW,
+    COMPUTING,
+    SANDBOX_SAMPLE,
+    WITH_SETUP,
+    OWN_TOPOLOGY,
+];
+
+fn lists(table: &[&str], test: &str) -> bool {
+    table.iter().any(|start| test.starts_with(start))
+}
 
 pub(super) fn of(test: &str) -> Tier {
-    let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
-    if listed(CHILDREN) {
+    if lists(CHILDREN, test) {
         Tier::Child
-    } else if listed(PROGRAMS) {
+    } else if lists(PROGRAMS, test) {
         Tier::Programs
-    } else if listed(ALL) {
+    } else if lists(ALL, test) {
         Tier::All
-    } else if listed(GATE) {
+    } else if lists(GATE, test) {
         Tier::Gate
-    } else if listed(SCALED) {
-        Tier::Scaled
     } else {
         Tier::Default
     }
@@ -187,16 +225,38 @@ pub(super) fn of(test: &str) -> Tier {
 
 /// Whether a test runs under this set-up.
 pub(super) fn takes(test: &str, setup: Setup) -> bool {
-    let listed = |table: &[&str]| table.iter().any(|start| test.starts_with(start));
-    listed(WITH_SETUP)
-        && (matches!(setup, Setup::Production | Setup::Trial) || !listed(OWN_TOPOLOGY))
+    lists(WITH_SETUP, test)
+        && (matches!(setup, Setup::Production | Setup::Trial) || !lists(OWN_TOPOLOGY, test))
 }
 
-/// Whether the gate repeats a test in the sandbox. A random search or a suite that only computes
-/// has the same result there.
+/// Whether `cargo xtask test` runs a test.
+pub(super) fn is_default(test: &str) -> bool {
+    of(test) == Tier::Default
+}
+
+/// Whether a test runs the previous release.
+pub(super) fn upgrades(test: &str) -> bool {
+    lists(&UPGRADES, test)
+}
+
+pub(super) fn lane(test: &str) -> Lane {
+    if test.contains("exclusive::") {
+        Lane::Exclusive
+    } else if lists(COMPUTING, test) {
+        Lane::Background
+    } else {
+        Lane::Foreground
+    }
+}
+
+/// Whether `cargo xtask test --all` repeats a test in the sandbox. One that only computes has the same result there.
 pub(super) fn needs_sandbox(test: &str) -> bool {
-    let mut computing = COMPUTING.iter().chain(PURE);
-    of(test) == Tier::Default && !computing.any(|start| test.starts_with(start))
+    is_default(test) && lane(test) != Lane::Background
+}
+
+/// Whether the gate does so.
+pub(super) fn samples_sandbox(test: &str) -> bool {
+    needs_sandbox(test) && lists(SANDBOX_SAMPLE, test)
 }
 
 /// The key by which suites are sorted.
@@ -209,20 +269,7 @@ pub(super) fn order(suite: &str) -> (Option<usize>, String) {
 
 /// Fails if a line of the tables names none of these tests, as after a rename.
 pub(super) fn check(tests: &[String]) -> Result<()> {
-    for start in [
-        SCALED,
-        ALL,
-        PROGRAMS,
-        CHILDREN,
-        GATE,
-        SLOW,
-        COMPUTING,
-        PURE,
-        WITH_SETUP,
-        OWN_TOPOLOGY,
-    ]
-    .concat()
-    {
+    for start in TABLES.concat() {
         if !tests.iter().any(|test| test.starts_with(start)) {
             bail!("xtask/src/test/tiers.rs: no test's name starts with {start}; correct the line");
         }
@@ -238,8 +285,14 @@ mod tests {
     fn a_test_that_no_table_lists_runs_by_default_and_before_the_slow_suites() {
         assert_eq!(of("vr/lib::new"), Tier::Default);
         assert_eq!(of(&format!("{}x", GATE[0])), Tier::Gate);
-        assert_eq!(of(&format!("{}x", SCALED[0])), Tier::Scaled);
         assert!(order("vr/lib") < order(SLOW[0]));
+    }
+
+    #[test]
+    fn a_test_has_the_usual_priority_unless_it_is_known_to_compute_or_needs_the_machine() {
+        assert_eq!(lane("new/lib::x"), Lane::Foreground);
+        assert_eq!(lane("vr/lib::x"), Lane::Background);
+        assert_eq!(lane("vr/lib::exclusive::x"), Lane::Exclusive);
     }
 
     #[test]
@@ -252,23 +305,9 @@ mod tests {
 
     #[test]
     fn a_line_that_names_no_test_is_an_error() {
-        let mut tests: Vec<_> = [
-            ALL,
-            PROGRAMS,
-            CHILDREN,
-            GATE,
-            SLOW,
-            COMPUTING,
-            PURE,
-            WITH_SETUP,
-            OWN_TOPOLOGY,
-        ]
-        .concat()
-        .into_iter()
-        .map(Into::into)
-        .collect();
+        let mut tests: Vec<_> = TABLES[1..].concat().into_iter().map(Into::into).collect();
         assert!(check(&tests).unwrap_err().to_string().contains("tiers.rs"));
-        tests.extend(SCALED.iter().map(|start| String::from(*start)));
+        tests.extend(TABLES[0].iter().map(|start| String::from(*start)));
         assert!(check(&tests).is_ok());
     }
 }
