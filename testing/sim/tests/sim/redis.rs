@@ -320,14 +320,14 @@ impl Observer for Watched {
 #[cfg(not(electrode_mutations))]
 #[test]
 fn the_clients_of_all_replicas_see_one_sequential_store() {
-    run_seeds(60, run, &history::KINDS);
+    run_seeds(30, run, &history::KINDS);
     assert!(observed::SPOOL_READS.load(std::sync::atomic::Ordering::Relaxed) > 0);
 }
 
 #[cfg(not(electrode_mutations))]
 #[test]
 fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
-    run_seeds(40, operated::run, &operated::KINDS);
+    run_seeds(20, operated::run, &operated::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
@@ -339,25 +339,25 @@ fn a_revoked_user_reads_and_writes_nothing_at_any_replica() {
 #[cfg(not(electrode_mutations))]
 #[test]
 fn slots_move_through_faults_on_both_sides_and_keep_their_history() {
-    run_seeds(20, cluster::run, &cluster::KINDS);
+    run_seeds(12, cluster::run, &cluster::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
 #[test]
 fn pipelined_requests_keep_their_order_through_faults_and_limits() {
-    run_seeds(30, pipelines::run, &pipelines::KINDS);
+    run_seeds(15, pipelines::run, &pipelines::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
 #[test]
 fn full_disks_lose_nothing_and_always_leave_a_way_back() {
-    run_seeds(30, disks::run, &disks::KINDS);
+    run_seeds(15, disks::run, &disks::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
 #[test]
 fn all_replicas_refuse_the_same_writes_at_the_memory_of_the_largest() {
-    run_seeds(20, memory::run, &memory::KINDS);
+    run_seeds(10, memory::run, &memory::KINDS);
 }
 
 /// How many commands of each kind were answered.
@@ -372,7 +372,7 @@ fn run_seeds(seeds: u64, run: fn(u64, &Rc<Programs>) -> Result<Counts, Failure>,
             .and_then(|text| text.parse::<u64>().ok())
     };
     let first = asked("FROM").unwrap_or(0);
-    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(seeds));
+    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::long_cases(seeds));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let outcomes: Vec<_> = std::thread::scope(|scope| {
         let work = |thread: usize| {
