@@ -2,7 +2,7 @@
 //!
 //! The foreground runs the system tests, and then the other tests that depend on real time. The
 //! background has the lowest priority: it compiles the remaining test binaries, and runs the tests
-//! that only compute. Tests that need the machine to themselves run when both lanes have ended.
+//! that only compute. Tests that need the CPUs to themselves run one at a time, at the foreground's end.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{panic, thread};
@@ -57,17 +57,16 @@ impl<'s> Schedule<'s> {
                 self.run_suite(suite, Lane::Foreground, report)?;
             }
             (self.foreground)(report)?;
+            for suite in self.suites.all()? {
+                self.run_suite(suite, Lane::Exclusive, report)?;
+            }
             compute(report)
         };
         let background = |report: &mut Report| {
             (self.background)(report)?;
             compute(report)
         };
-        in_lanes(&foreground, &background, report)?;
-        for suite in self.suites.all()? {
-            self.run_suite(suite, Lane::Exclusive, report)?;
-        }
-        Ok(())
+        in_lanes(&foreground, &background, report)
     }
 
     /// Runs the chosen tests that a suite has in this lane.

@@ -26,7 +26,7 @@ pub(super) enum Lane {
     Foreground,
     /// The CPU time that the foreground leaves.
     Background,
-    /// The whole machine.
+    /// The usual priority, beside only the background.
     Exclusive,
 }
 
