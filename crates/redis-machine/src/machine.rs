@@ -388,12 +388,10 @@ impl StateMachine for Machine {
         Ok(())
     }
 
-    #[inline]
     fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Kv>> {
         Some(self)
     }
 
-    #[inline]
     fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Kv>> {
         Some(self)
     }
@@ -542,7 +540,6 @@ impl CoreMachine for Machine {
         credit
     }
 
-    #[inline]
     fn stored_settings(&self) -> Option<StoredSettings> {
         self.store().stored_settings()
     }

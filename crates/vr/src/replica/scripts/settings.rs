@@ -10,9 +10,10 @@ impl Replica<'_> {
     /// Whether this replica, as a primary, answers reads under its lease.
     #[must_use]
     pub fn leases_reads(&self) -> bool {
-        let stored = self.machine.stored_settings();
-        stored.map_or(self.config.lease_reads, |stored| stored.read_leases)
-            || self.leases_to_backups()
+        match self.machine.stored_settings() {
+            Some(stored) => stored.read_leases || stored.backup_leases,
+            None => self.config.lease_reads || self.config.backup_leases,
+        }
     }
 
     /// Whether backups with readers get leases.

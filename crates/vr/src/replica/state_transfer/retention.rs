@@ -93,11 +93,12 @@ impl Replica<'_> {
     /// The bounds of the log on disk.
     #[must_use]
     pub fn log_bounds(&self) -> LogBounds {
-        LogBounds {
-            is_long: self.machine.stored_settings().is_some(),
-            during_checkpoint: self.share_of_memory(PINNED).map(|bytes| bytes as u64),
+        let stored = self.machine.stored_settings();
+        stored.map_or_else(LogBounds::default, |stored| LogBounds {
+            is_long: true,
+            during_checkpoint: stored.memory_limit.map(|limit| limit / PINNED),
             takes_xxh3: self.disk_takes_xxh3(),
-        }
+        })
     }
 
     /// A checkpoint at the commit number, for a disk that needs the room of its log. `None`: not now.
