@@ -11,6 +11,9 @@ use crate::level;
 /// The bit of a deadline on the elapsed clock.
 const ELAPSED: u64 = 1 << 63;
 
+/// The last deadline on each clock.
+pub(crate) const LAST_DEADLINES: [u64; 2] = [ELAPSED - 1, u64::MAX];
+
 /// Both clocks at one moment, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clocks {
@@ -68,7 +71,7 @@ impl Clocks {
     }
 
     /// The time of a deadline's clock, as a deadline.
-    fn now_for(self, deadline: u64) -> u64 {
+    pub(crate) fn now_for(self, deadline: u64) -> u64 {
         match deadline & ELAPSED {
             0 => self.wall,
             _ => self.elapsed.unwrap_or(0) | ELAPSED,

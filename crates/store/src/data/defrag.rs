@@ -124,7 +124,7 @@ impl Pass {
         }
     }
 
-    /// The same for a string, which may be in several trees: a key that expires, or a member of a sorted set.
+    /// The same for a string, which may be in several trees: a hash whose fields expire, or a member of a sorted set.
     pub(crate) fn offer_string(
         &mut self,
         string: &mut Bytes,

@@ -241,6 +241,11 @@ pub(crate) fn unspilled(row: &[u8], string: &[u8]) -> Vec<u8> {
     [front, &[ESCAPED], string].concat()
 }
 
+/// The cell of a string that is too long for a [`Writer`].
+pub(crate) fn long_cell(string: &[u8]) -> Vec<u8> {
+    [&[ESCAPED], string].concat()
+}
+
 /// The bytes of a new row.
 pub(crate) struct Writer {
     bytes: [u8; 2 * IN_ROW + 18],

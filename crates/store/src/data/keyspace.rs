@@ -3,6 +3,8 @@
 
 mod database;
 mod databases;
+#[cfg(test)]
+mod deadline_tests;
 mod entry;
 mod expiry;
 mod fields;
@@ -282,8 +284,8 @@ impl Keyspace {
     /// The first deadline of each database on each clock, of its keys and of their fields.
     fn deadlines(&self) -> impl Iterator<Item = u64> {
         self.databases().flat_map(|(_, database)| {
-            let first = database.due().first().chain(database.hashes_due().first());
-            first.map(|(expires, _)| expires)
+            let of_fields = database.hashes_due().first().map(|(expires, _)| expires);
+            database.first_deadlines().chain(of_fields)
         })
     }
 

@@ -1,11 +1,11 @@
-//! Names in the order of their deadlines: the keys of a database, or the fields of a hash.
+//! Names in the order of their deadlines: the fields of a hash, or the hashes of a database that have such fields.
 
 use super::allocated::Allocated;
 use super::clocks::{Clocks, clock_of};
 use super::defrag::{Pass, Relocate};
 use super::element::Element;
 use super::numbered::ByNumber;
-use super::tree::{SortKey, Together, Tree};
+use super::tree::{SortKey, Tree};
 
 /// A tree for each clock. Clones share them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,17 +36,6 @@ impl Schedule {
         Schedule([clocks.0, clocks.1].map(|rows| Tree::of(rows.iter().copied())))
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.0.iter().map(Tree::len).sum()
-    }
-
-    /// The names from a position on. Those on the wall clock come first.
-    pub(crate) fn names_from(&self, position: usize) -> impl Iterator<Item = &[u8]> {
-        let starts = [position, position.saturating_sub(self.0[0].len())];
-        let rows = (self.0.iter().zip(starts)).flat_map(|(tree, start)| tree.iter_from(start));
-        rows.map(|(_, name)| name.text())
-    }
-
     /// The name that expires first on each clock, behind its deadline.
     #[inline]
     pub(crate) fn first(&self) -> impl Iterator<Item = (u64, Element<'_>)> {
@@ -61,16 +50,6 @@ impl Schedule {
         due.map(|(_, name)| name.text())
     }
 
-    /// The names that have expired by this time.
-    pub(crate) fn passed(&self, time: Clocks) -> impl Iterator<Item = &[u8]> {
-        let has_passed = move |(expires, _): &(u64, Element<'_>)| time.has_passed(*expires);
-        let all = self
-            .0
-            .iter()
-            .flat_map(move |tree| tree.iter().take_while(has_passed));
-        all.map(|(_, name)| name.text())
-    }
-
     /// How many names have expired by this time.
     pub(crate) fn count_passed(&self, time: Clocks) -> usize {
         if self.first_passed(time).is_none() {
@@ -81,16 +60,6 @@ impl Schedule {
             tree.position(&place)
         };
         self.0.iter().map(count).sum()
-    }
-
-    /// Loads into the processor's cache what it takes to change these deadlines, `TOGETHER` at most.
-    pub(crate) fn prefetch<'a>(&self, all: impl Iterator<Item = SortKey<'a>> + Clone) {
-        for (clock, tree) in self.0.iter().enumerate().filter(|it| !it.1.is_cached()) {
-            let own = all
-                .clone()
-                .filter(|it| it.number != 0 && clock_of(it.number) == clock);
-            tree.prefetch_leaves(&own.collect::<Together<_>>());
-        }
     }
 
     /// Changes a name's deadline; 0 is none.

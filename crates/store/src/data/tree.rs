@@ -8,6 +8,7 @@
 //! cloning a large tree takes no longer than cloning a small one.
 
 mod compare;
+mod expiring;
 mod hints;
 mod index;
 mod leaf;
@@ -28,6 +29,8 @@ use super::allocated::Allocated;
 use super::defrag::{Pass, Relocate};
 use super::element::{Element, IN_LEAF, Writer};
 
+pub(crate) use expiring::Expiring;
+use expiring::Summaries;
 pub(crate) use index::SortKey;
 use leaf::{Growth, Leaf};
 pub(crate) use leaf::{Run, bisect};
@@ -98,6 +101,8 @@ pub(crate) trait Row: Clone + Debug + 'static {
     const HAS_PREFIX: bool = false;
     /// Whether its spills count as [`Allocated`]. A second order of the same names shares them with the first.
     const OWNS_SPILLS: bool = true;
+    /// Whether rows have a [`Row::deadline`]. Such a tree changes one row at a time.
+    const HAS_DEADLINES: bool = false;
 
     fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_>;
     fn write(view: Self::View<'_>, out: &mut Writer) -> Option<Self::Spill>;
@@ -115,6 +120,18 @@ pub(crate) trait Row: Clone + Debug + 'static {
     #[inline]
     fn name(_: Raw<'_, Self::Spill>) -> Element<'_> {
         Element::default()
+    }
+
+    /// The deadline in a row's bytes, or 0.
+    #[inline]
+    fn deadline(_: &[u8]) -> u64 {
+        0
+    }
+
+    /// The bytes of a row that a leaf holds in place, although [`Row::write`] would spill it.
+    #[inline]
+    fn long_row(_: Self::View<'_>) -> Option<Vec<u8>> {
+        None
     }
 
     /// The string at the end of a row that has spilled only that. A small collection stores it in place.
@@ -394,7 +411,8 @@ impl<T: Row> Tree<T> {
                 bytes: self.bytes - right.bytes,
                 node: self.root.clone(),
             };
-            self.root = Node::Inner(Arc::new(Inner::of(vec![left, right])));
+            let summaries = Summaries::of(&[left.node.expiring(), right.node.expiring()]);
+            self.root = Node::Inner(Arc::new(Inner::of(vec![left, right], summaries)));
             self.allocated += self.root.own_bytes();
         }
         while let Node::Inner(inner) = &self.root
@@ -407,6 +425,9 @@ impl<T: Row> Tree<T> {
 
     /// Inserts a row at a place; in a sorted tree the one that [`Tree::find`] gave, or the end.
     pub(crate) fn insert(&mut self, place: &TreePath, view: T::View<'_>) {
+        if let Some(mut row) = T::long_row(view) {
+            return self.change(place, |leaf, at| leaf.insert(at, place.tag, &mut row, None));
+        }
         let mut out = Writer::new(T::LONGEST);
         let spill = T::write(view, &mut out);
         self.change(place, |leaf, at| {

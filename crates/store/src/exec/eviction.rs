@@ -117,10 +117,8 @@ impl Quota {
         let databases = space
             .databases()
             .filter(move |(db, _)| may_help && *db != INTERNAL);
-        let entries = databases.flat_map(|(db, database)| {
-            let keys = database.expiring_keys(0);
-            keys.filter_map(move |key| Some((db, database.stored(key)?)))
-        });
+        let entries = databases
+            .flat_map(|(db, database)| database.by_deadline().map(move |entry| (db, entry)));
         let (mut bytes, mut memory) = (space.used_bytes(), space.footprint());
         entries.map(move |(db, entry)| {
             let key = &*entry.key.whole();
@@ -150,8 +148,10 @@ impl Quota {
                 return !entries.is_empty()
                     && (!is_lock(db, &entries.first().key.whole()) || entries.len() > locks());
             }
-            let mut first = database.expiring_keys(0).take(VISITED);
-            first.any(|key| !is_lock(db, key)) || database.expiring() > locks()
+            let mut first = database.by_deadline().take(VISITED);
+            database.expiring() > 0
+                && (database.expiring() > locks()
+                    || first.any(|entry| !is_lock(db, &entry.key.whole())))
         })
     }
 }

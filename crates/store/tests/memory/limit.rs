@@ -226,7 +226,7 @@ fn the_first_refusal_comes_when_the_data_really_fill_their_share() {
     let _alone = ALONE.lock();
     let share = settings::footprint_within(1 << 30) * AT_REFUSAL.start() / 100;
     assert!(share >= (1 << 30) / 10 * 8);
-    (0..electrode_testkit::cases(80)).for_each(run);
+    (0..electrode_testkit::long_cases(40)).for_each(run);
 }
 
 #[test]

@@ -1,19 +1,19 @@
-//! One database: its keys in three orders, and their digest.
+//! One database: its keys in two orders, their deadlines, and their digest.
 
-use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry, Spill};
+use super::entry::{BulkAfter, Entry, EntryRow, OwnedEntry};
 use super::key::Key;
 use super::markers::Markers;
 use super::names::{Index, Names};
 use crate::data::allocated::Allocated;
-use crate::data::clocks::Clocks;
+use crate::data::clocks::{Clocks, LAST_DEADLINES, clock_of};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, Spills};
 use crate::data::footprint::{Estimate, footprints};
 use crate::data::schedule::Schedule;
 use crate::data::tree::{
-    Purpose, Range, Raw, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
+    Expiring, Purpose, Range, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
 };
-use crate::data::value::{Value, ValueRef};
+use crate::data::value::{Bytes, Value, ValueRef};
 use crate::lazy_free::free;
 
 /// A value with more elements than this is freed by another thread, and so is a database with
@@ -40,8 +40,10 @@ pub(crate) struct Database {
 /// What follows from the entries' values and deadlines.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Summary {
-    /// Those that expire, by the time when they do.
-    due: Schedule,
+    /// The entries' own summary of their deadlines, since each op reads it.
+    expiring: Expiring,
+    /// Whether a change has removed its first deadline, so that it has to be read again.
+    is_outdated: bool,
     /// The hashes whose fields expire, by their first deadline on each clock.
     hashes_due: Schedule,
     /// The sum of the entries' digests.
@@ -69,10 +71,21 @@ impl Summary {
     #[inline]
     fn schedule(&mut self, key: Element<'_>, old: Times, new: Times) {
         if old.0 != new.0 {
-            self.due.change(key, old.0, new.0);
+            match self.expiring.after([old.0, new.0]) {
+                Some(expiring) => self.expiring = expiring,
+                None => self.is_outdated = true,
+            }
         }
         for (old, new) in old.1.into_iter().zip(new.1).filter(|(old, new)| old != new) {
             self.hashes_due.change(key, old, new);
+        }
+    }
+
+    /// Ends a change of these entries.
+    #[inline]
+    fn finish(&mut self, entries: &Tree<EntryRow>) {
+        if std::mem::take(&mut self.is_outdated) {
+            self.expiring = entries.expiring();
         }
     }
 }
@@ -86,17 +99,14 @@ impl PartialEq for Database {
 
 impl Allocated for Database {
     fn allocated(&self) -> usize {
-        let schedules = self.due().allocated() + self.hashes_due().allocated();
-        self.entries.allocated() + self.names.allocated() + schedules
+        self.entries.allocated() + self.names.allocated() + self.hashes_due().allocated()
     }
 }
 
 impl Relocate for Database {
     fn relocate(&mut self, pass: &mut Pass) {
-        let Summary {
-            due, hashes_due, ..
-        } = &mut self.summary;
-        pass.all(&mut [&mut self.entries, &mut self.names, due, hashes_due]);
+        let hashes_due = &mut self.summary.hashes_due;
+        pass.all(&mut [&mut self.entries, &mut self.names, hashes_due]);
     }
 }
 
@@ -142,23 +152,50 @@ impl Database {
 
     /// Number of keys with a deadline.
     pub(crate) fn expiring(&self) -> usize {
-        self.due().len()
+        self.summary.expiring.count
     }
 
-    /// The keys with a deadline, from a position among them on.
-    pub(crate) fn expiring_keys(&self, position: usize) -> impl Iterator<Item = &[u8]> {
-        self.due().names_from(position)
+    /// Those keys in the order of their deadlines, and then of their bytes. Those on the wall clock come first.
+    pub(crate) fn by_deadline(&self) -> impl Iterator<Item = Entry<'_>> {
+        (self.first_deadlines()).flat_map(|first| {
+            self.entries
+                .by_deadline(first, LAST_DEADLINES[clock_of(first)])
+        })
+    }
+
+    /// The first deadline of its keys on each clock that has one.
+    #[inline]
+    pub(super) fn first_deadlines(&self) -> impl Iterator<Item = u64> {
+        let first = self.summary.expiring.first;
+        first.into_iter().filter(|deadline| *deadline != 0)
+    }
+
+    /// Whether a key has expired by this time.
+    #[inline]
+    pub(super) fn has_passed(&self, time: Clocks) -> bool {
+        self.first_deadlines().any(|first| time.has_passed(first))
+    }
+
+    /// The first keys of [`Database::by_deadline`] that have expired by this time on one clock: [`TOGETHER`] at most, and no
+    /// more than `most`. It prepares for their removal.
+    pub(super) fn passed(&self, time: Clocks, most: usize) -> Together<Bytes> {
+        let Some(first) = self.first_deadlines().find(|first| time.has_passed(*first)) else {
+            return Together::new();
+        };
+        let entries = self.entries.by_deadline(first, time.now_for(first) - 1);
+        let keys: Together<_> = (entries.take(most.min(TOGETHER)))
+            .map(|entry| entry.name(&entry.key.whole()).to_bytes())
+            .collect();
+        let sorted: Together<_> = keys.iter().map(|key| SortKey::of(key)).collect();
+        self.prefetch(&sorted, Purpose::Remove);
+        drop(sorted);
+        keys
     }
 
     /// The positions of the entries whose keys have this prefix.
     pub(crate) fn positions_with(&self, prefix: &[u8]) -> std::ops::Range<usize> {
         let below = |key: &[u8]| self.entries.count_below(SortKey::of(key));
         below(prefix)..after_prefix(prefix).map_or(self.entries.len(), |end| below(&end))
-    }
-
-    /// The keys that expire.
-    pub(super) fn due(&self) -> &Schedule {
-        &self.summary.due
     }
 
     /// The hashes whose fields expire.
@@ -197,7 +234,6 @@ impl Database {
         let seen = self.entries.prefetch(keys, purpose);
         if purpose == Purpose::Remove {
             self.names.prefetch(keys, false);
-            self.prefetch_deadlines(seen.iter().flatten().copied());
         } else if purpose == Purpose::Write && seen[..keys.len()].iter().any(Option::is_none) {
             let missing = keys.iter().zip(&seen).filter(|(_, row)| row.is_none());
             self.names.prefetch(
@@ -208,29 +244,9 @@ impl Database {
         seen
     }
 
-    /// Prepares for a change of the deadlines of up to [`TOGETHER`] entries.
-    pub(crate) fn prefetch_deadlines<'a>(&self, rows: impl Iterator<Item = Raw<'a, Spill>>) {
-        let expiring = rows.map(EntryRow::read).filter(|it| it.expires != 0);
-        let keys: Together<_> = expiring.map(|it| (it.expires, it.key.whole())).collect();
-        let keys = keys
-            .iter()
-            .map(|(expires, key)| SortKey::new(*expires, key));
-        self.due().prefetch(keys);
-    }
-
     /// Whether it is so small that it is in the processor's cache anyway.
     pub(crate) fn is_cached(&self) -> bool {
         self.entries.is_cached() && self.entries.bytes() < CACHED_BYTES
-    }
-
-    /// Prepares for the removal of the keys that expire first: of [`TOGETHER`] at most, and of no more than `most`.
-    pub(super) fn prefetch_due(&self, time: Clocks, most: usize) {
-        if !self.is_cached() {
-            let keys = self.due().passed(time).take(most.min(TOGETHER));
-            let keys: Together<_> = keys.map(SortKey::of).collect();
-
-            self.prefetch(&keys, Purpose::Remove);
-        }
     }
 
     /// Prepares for [`TOGETHER`] new keys that come in order. Only their names go to places far apart.
@@ -304,6 +320,7 @@ impl Database {
             }
             sizes
         });
+        self.summary.finish(&self.entries);
     }
 
     /// Changes an entry.
@@ -328,6 +345,7 @@ impl Database {
             *spill = Spills::of(long_key.map(Value::String), value);
             sizes
         });
+        self.summary.finish(&self.entries);
     }
 
     /// Removes the entry of this key.
@@ -338,6 +356,7 @@ impl Database {
         if let Some(spill) = self.entries.remove(place) {
             forget(spill.into_value());
         }
+        self.summary.finish(&self.entries);
         self.names.remove(key, &self.entries);
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) expires: u64,
     /// Another after each change, also if the key was removed in between.
     pub(crate) version: u64,
-    /// The allocation of a spilled key, which the schedules share.
+    /// The allocation of a spilled key, which the schedule of hashes shares.
     pub(super) long_key: Option<&'a Bytes>,
 }
 
@@ -171,6 +171,7 @@ impl Row for EntryRow {
     const MOST_ROWS: usize = 64;
     const MOST_BYTES: usize = 3072;
     const HAS_PREFIX: bool = true;
+    const HAS_DEADLINES: bool = true;
 
     #[inline(always)]
     fn read(raw: Raw<'_, Spill>) -> Entry<'_> {
@@ -215,6 +216,17 @@ impl Row for EntryRow {
             (key, None, _) => Element::Text(key.rest),
             (key, Some(_), _) => Element::Text(&key.rest[raw.prefix.len()..]),
         }
+    }
+
+    #[inline(always)]
+    fn deadline(row: &[u8]) -> u64 {
+        let key = if row[0] == SPILLED_NAME { 0 } else { row[0] };
+        let rest = &row[1 + usize::from(key)..];
+        if rest[0] & EXPIRES == 0 {
+            return 0;
+        }
+        let (deadline, _) = take_number(&rest[1 + usize::from(rest[0] >> WIDTH_SHIFT)..]);
+        deadline.rotate_right(1)
     }
 
     #[inline]

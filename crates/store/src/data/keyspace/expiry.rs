@@ -3,8 +3,6 @@
 
 use super::Keyspace;
 use super::fields::{PER_HASH, SWEPT_FIELDS};
-use crate::data::tree::TOGETHER;
-use crate::data::value::Bytes;
 
 /// The keys that each op removes at its start.
 const SWEPT_KEYS: usize = 32;
@@ -54,24 +52,20 @@ impl Keyspace {
         !self.is_following && self.any_expires_before(self.clocks)
     }
 
-    fn sweep_keys(&mut self, most: usize) {
-        for done in 0..most {
-            let due = self.databases().find_map(|(db, database)| {
-                let key = database.due().first_passed(self.clocks)?;
-                if done % TOGETHER == 0 {
-                    database.prefetch_due(self.clocks, most - done);
-                }
-                Some((
-                    db,
-                    Bytes::from(key),
-                    database.place(key).expect("a deadline has its key"),
-                ))
-            });
-            let Some((db, key, place)) = due else {
+    fn sweep_keys(&mut self, mut most: usize) {
+        while most > 0 {
+            let due = (self.databases()).find(|(_, database)| database.has_passed(self.clocks));
+            let Some((db, database)) = due else {
                 break;
             };
+            let keys = database.passed(self.clocks, most);
+            assert!(!keys.is_empty(), "the first deadline has its key");
+            most -= keys.len();
             self.select(db);
-            self.remove_at(&place, &key, "expired");
+            for key in &keys {
+                let place = self.database(db).place(key);
+                self.remove_at(&place.expect("a deadline has its key"), key, "expired");
+            }
         }
     }
 }

@@ -298,6 +298,8 @@ pub(super) struct Growth {
     pub(super) rows: isize,
     pub(super) bytes: i64,
     pub(super) allocated: isize,
+    /// The changed row's [`Row::deadline`] before and after.
+    pub(super) deadlines: [u64; 2],
 }
 
 #[derive(Clone, Debug)]
@@ -403,6 +405,7 @@ impl<T: Row> Leaf<T> {
     ) -> Growth {
         /// A row's tag and its end, and the most spare room for those.
         const BESIDES: (usize, usize) = (3, 24);
+        const { assert!(!T::HAS_DEADLINES) };
         assert!(self.prefix().is_empty(), "it writes whole rows");
         let (mut out, mut growth) = (Writer::new(T::LONGEST), Growth::default());
         let (mut bytes, mut added) = (Vec::with_capacity(T::MOST_BYTES), Vec::new());
@@ -454,6 +457,7 @@ impl<T: Row> Leaf<T> {
             rows: 1,
             bytes: T::bytes(raw).cast_signed(),
             allocated: spilled::<T>(raw.spill),
+            deadlines: [0, T::deadline(bytes)],
         };
         if T::HAS_PREFIX && behind(self.prefix(), &T::name(raw)).is_none() {
             self.set_prefix(&T::name(raw)[..shared_length(self.prefix(), &T::name(raw))]);
@@ -482,6 +486,7 @@ impl<T: Row> Leaf<T> {
         let old = spilled::<T>(spill.as_ref());
         let [before, after] = change(raw, &mut spill, &mut out);
         let allocated = spilled::<T>(spill.as_ref()) - old;
+        let deadlines = [T::deadline(raw.bytes), T::deadline(&out)];
         match (known, spill) {
             (None, None) => {}
             (Some(known), Some(spill)) => head.spills[known] = spill,
@@ -495,11 +500,14 @@ impl<T: Row> Leaf<T> {
             rows: 0,
             bytes: after.wrapping_sub(before).cast_signed(),
             allocated,
+            deadlines,
         }
     }
 
     pub(super) fn remove(&mut self, rows: Range<usize>, mut take: impl FnMut(T::Spill)) -> Growth {
         let bytes = -self.run().bytes(rows.clone()).cast_signed();
+        debug_assert!(!T::HAS_DEADLINES || rows.len() == 1);
+        let deadline = T::HAS_DEADLINES.then(|| T::deadline(self.0.page().row(rows.start)));
         self.0.remove(rows.clone());
         let mut allocated = 0;
         self.0.parts_mut().0.remove(rows.clone(), |spill| {
@@ -510,6 +518,7 @@ impl<T: Row> Leaf<T> {
             rows: -rows.len().cast_signed(),
             bytes,
             allocated,
+            deadlines: [deadline.unwrap_or(0), 0],
         }
     }
 
@@ -519,6 +528,7 @@ impl<T: Row> Leaf<T> {
         from: usize,
         mut keeps: impl FnMut(Raw<'_, T::Spill>) -> bool,
     ) -> Growth {
+        const { assert!(!T::HAS_DEADLINES) };
         let run = self.run();
         let (kept, removed): (Vec<_>, Vec<_>) =
             (0..run.len()).partition(|at| *at < from || keeps(run.raw(*at)));
@@ -536,6 +546,7 @@ impl<T: Row> Leaf<T> {
             rows: -removed.len().cast_signed(),
             bytes: -bytes.cast_signed(),
             allocated,
+            ..Growth::default()
         }
     }
 

@@ -2,6 +2,7 @@
 
 use triomphe::Arc;
 
+use super::expiring::Summaries;
 use super::index::{Heads, SortKey};
 use super::leaf::{Growth, Leaf, capacity_for, fit, insert_at};
 use super::prefix::shared_length;
@@ -22,6 +23,7 @@ pub(super) enum Node<T: Row> {
 pub(super) struct Inner<T: Row> {
     pub(super) children: Vec<Child<T>>,
     pub(super) heads: Heads,
+    pub(super) summaries: Summaries,
 }
 
 /// It is one cache line.
@@ -79,9 +81,13 @@ pub(super) struct Edges {
 pub(super) type Change<'a, T> = &'a mut dyn FnMut(&mut Leaf<T>, usize) -> Growth;
 
 impl<T: Row> Inner<T> {
-    pub(super) fn of(children: Vec<Child<T>>) -> Inner<T> {
+    pub(super) fn of(children: Vec<Child<T>>, summaries: Summaries) -> Inner<T> {
         let heads = Heads::new(children.len(), &|at| children[at].separator.key());
-        Inner { children, heads }
+        Inner {
+            children,
+            heads,
+            summaries,
+        }
     }
 
     /// Its allocations, without those of its children. The children always have the smallest size class, as in a copy.
@@ -91,6 +97,7 @@ impl<T: Row> Inner<T> {
         of_shared::<Inner<T>>()
             + rounded(size_of_val(&self.children[..]))
             + self.heads.allocated()
+            + self.summaries.allocated()
             + separators.sum::<usize>()
     }
 
@@ -98,7 +105,8 @@ impl<T: Row> Inner<T> {
         if self.children.capacity() > capacity_for::<Child<T>>(self.children.len()) {
             fit(&mut self.children);
         }
-        *self = Inner::of(std::mem::take(&mut self.children));
+        let children = &self.children;
+        self.heads = Heads::new(children.len(), &|at| children[at].separator.key());
     }
 
     /// Adds what was split off a child. Returns what is split off this node in turn.
@@ -109,15 +117,22 @@ impl<T: Row> Inner<T> {
         children[at].bytes -= right.bytes;
         let has_heads =
             (2..MOST).contains(&children.len()) && self.heads.insert(at + 1, right.separator.key());
+        self.summaries.change(|all| {
+            all[at] = children[at].node.expiring();
+            all.insert(at + 1, right.node.expiring());
+        });
         insert_at(children, at + 1, right);
         let upper = (children.len() > MOST).then(|| {
             let upper = children.split_off(if edges.is_last { MOST } else { MOST / 2 });
             fit(children);
+            let mut summaries = Summaries::default();
+            (self.summaries)
+                .change(|all| summaries = Summaries::of(&all.split_off(children.len())));
             Child {
                 separator: upper[0].separator.clone(),
                 count: upper.iter().map(|child| child.count).sum(),
                 bytes: upper.iter().map(|child| child.bytes).sum(),
-                node: Node::Inner(Arc::new(Inner::of(upper))),
+                node: Node::Inner(Arc::new(Inner::of(upper, summaries))),
             }
         });
         if !has_heads {
@@ -131,6 +146,7 @@ impl<T: Row> Inner<T> {
     fn remove(&mut self, at: usize) -> isize {
         let before = self.own_bytes() + self.children[at].node.own_bytes();
         self.children.remove(at);
+        self.summaries.change(|all| _ = all.remove(at));
         self.renew_heads();
         growth_of(before, self.own_bytes())
     }
@@ -150,10 +166,17 @@ impl<T: Row> Inner<T> {
         let left = &mut children[at];
         left.count += right.count;
         left.bytes += right.bytes;
+        self.summaries.change(|all| {
+            let next = all.remove(at + 1);
+            all[at] = all[at].joined(next);
+        });
         match (&mut left.node, right.node) {
             (Node::Leaf(leaf), Node::Leaf(next)) => leaf.join(next),
             (Node::Inner(inner), Node::Inner(next)) => {
-                let (inner, mut more) = (Arc::make_mut(inner), Arc::unwrap_or_clone(next).children);
+                let inner = Arc::make_mut(inner);
+                let both = [&*inner, &*next].map(|one| one.summaries.to_vec(one.children.len()));
+                inner.summaries = Summaries::of(&both.concat());
+                let mut more = Arc::unwrap_or_clone(next).children;
                 more[0].separator = right.separator;
                 inner.children.reserve_exact(more.len());
                 inner.children.extend(more);
@@ -278,6 +301,10 @@ impl<T: Row> Node<T> {
             child.count = child.count.wrapping_add_signed(growth.rows);
             child.bytes = child.bytes.wrapping_add_signed(growth.bytes);
         }
+        if T::HAS_DEADLINES && growth.deadlines[0] != growth.deadlines[1] {
+            growth.allocated += inner.follow_deadline(at, growth.deadlines);
+        }
+        let child = &inner.children[at];
         if right.is_some() {
             let new = right.take().expect("it was checked");
             let (before, of_new) = (inner.own_bytes(), new.node.own_bytes());
@@ -296,11 +323,12 @@ impl<T: Row> Relocate for Node<T> {
     fn relocate(&mut self, pass: &mut Pass) {
         match self {
             Node::Leaf(leaf) => leaf.relocate(pass),
-            Node::Inner(inner) => pass.within(inner, |pass, Inner { children, .. }| {
-                pass.items(children, |child, pass| {
+            Node::Inner(inner) => pass.within(inner, |pass, inner| {
+                pass.items(&mut inner.children, |child, pass| {
                     child.node.relocate(pass);
                     child.separator.bytes.relocate(pass);
                 });
+                inner.summaries.relocate(pass);
             }),
         }
     }

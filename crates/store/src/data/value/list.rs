@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::form::{Form, FormRef, Rows};
 use super::{Bytes, LENGTH, hash_of};
-use crate::data::element::{Element, IN_ROW, Writer};
+use crate::data::element::{Element, IN_ROW, Writer, long_cell};
 use crate::data::tree::{Raw, Row};
 
 /// A list.
@@ -21,12 +21,17 @@ pub(crate) struct ListRef<'a>(pub(super) FormRef<'a, Item>);
 #[derive(Clone, Debug)]
 pub(crate) struct Item;
 
+/// A job of a queue up to this length is in its leaf. Alone it would take a quarter more, with its size class and its headers.
+const LONGEST_IN_LEAF: usize = 2000;
+
 impl Row for Item {
     type View<'a> = Element<'a>;
     type Spill = Bytes;
     const MOST_ROWS: usize = 127;
     /// Most writes are at the ends, so a snapshot causes few copies of leaves.
     const LONGEST: usize = IN_ROW;
+    /// For the same reason leaves are large, and hold [long elements](LONGEST_IN_LEAF).
+    const MOST_BYTES: usize = 8192;
 
     #[inline(always)]
     fn read(raw: Raw<'_, Bytes>) -> Element<'_> {
@@ -35,6 +40,12 @@ impl Row for Item {
 
     fn write(element: Element<'_>, out: &mut Writer) -> Option<Bytes> {
         out.cell(element)
+    }
+
+    #[inline]
+    fn long_row(element: Element<'_>) -> Option<Vec<u8>> {
+        let fits = (IN_ROW + 1..=LONGEST_IN_LEAF).contains(&element.len());
+        fits.then(|| long_cell(&element))
     }
 
     fn last_string(raw: Raw<'_, Bytes>) -> Option<&[u8]> {

@@ -41,18 +41,8 @@ impl Window {
 /// A command with more words may have many keys. Of the others only the first argument is loaded.
 const FEW_WORDS: usize = 5;
 
-/// The common commands that remove a key, and those that replace its deadline.
+/// The common commands that remove a key.
 const REMOVING: [&str; 3] = ["del", "unlink", "getdel"];
-const EXPIRING: [&str; 8] = [
-    "set",
-    "setex",
-    "psetex",
-    "expire",
-    "pexpire",
-    "expireat",
-    "pexpireat",
-    "getex",
-];
 
 fn is_among(name: &[u8], names: &[&str]) -> bool {
     (names.iter()).any(|it| it.as_bytes().eq_ignore_ascii_case(name))
@@ -73,8 +63,6 @@ struct Batch<'s, 'a> {
     keys: Together<SortKey<'a>>,
     /// For each key the argument behind it, and the last one. Most commands name a field or a member there.
     elements: Together<[&'a [u8]; 2]>,
-    /// And its command's name.
-    names: Together<&'a [u8]>,
 }
 
 impl Batch<'_, '_> {
@@ -82,11 +70,6 @@ impl Batch<'_, '_> {
         let database = self.space.database(self.db);
         let entries = database.prefetch(&self.keys, self.purpose);
         let entries = &entries[..self.keys.len()];
-        if self.purpose == Purpose::Write && database.expiring() > 0 {
-            let all = entries.iter().zip(&self.names);
-            let expiring = all.filter(|(_, name)| is_among(name, &EXPIRING));
-            database.prefetch_deadlines(expiring.filter_map(|it| *it.0));
-        }
         let mut elements = &self.elements[..];
         for run in entries.chunk_by(|a, b| {
             a.zip(*b)
@@ -101,7 +84,6 @@ impl Batch<'_, '_> {
         }
         self.keys.clear();
         self.elements.clear();
-        self.names.clear();
     }
 }
 
@@ -117,7 +99,6 @@ pub(super) fn prefetch<'a>(
         purpose,
         keys: Together::new(),
         elements: Together::new(),
-        names: Together::new(),
     };
     let (mut words, mut taken, mut all) = (Words::new(), 0, 0);
     for unit in units {
@@ -142,7 +123,6 @@ pub(super) fn prefetch<'a>(
             for key in own.unwrap_or_default().iter().take(MOST_KEYS) {
                 batch.keys.push(SortKey::of(key));
                 batch.elements.push(elements);
-                batch.names.push(words[0]);
                 all += 1;
                 if batch.keys.len() == TOGETHER {
                     batch.load();

@@ -12,7 +12,6 @@ use crate::batch::commands::put_words;
 use crate::batch::{Header, Kind, Marks};
 
 use crate::data::keyspace::{Entry, INTERNAL};
-use crate::data::tree::{Purpose, SortKey, Together};
 
 /// At most one in so many sampled keys is evicted.
 const SAMPLES_PER_VICTIM: usize = 8;
@@ -160,17 +159,8 @@ impl Kv {
             entries.prefetch_rows(positions.len());
             return sample.extend(entries.take(positions.len()).map(|entry| (db, entry)));
         }
-        let keys = database
-            .expiring_keys(positions.start)
-            .take(positions.len());
-        let keys: Together<_> = keys
-            .filter(|key| !is_lock(db, key))
-            .map(SortKey::of)
-            .collect();
-        database.prefetch(&keys, Purpose::Read);
-        sample.extend(
-            keys.iter()
-                .filter_map(|key| Some((db, database.stored(key.bytes)?))),
-        );
+        let entries = database.entries().expiring_from(positions.start);
+        let entries = entries.take(positions.len()).map(|entry| (db, entry));
+        sample.extend(entries.filter(|(db, entry)| !is_lock(*db, &entry.key.whole())));
     }
 }
