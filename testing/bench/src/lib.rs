@@ -87,7 +87,7 @@ pub(crate) struct Options {
     /// how often each setting is measured (default: 5 for requests, otherwise 3)
     #[argh(option)]
     rounds: Option<usize>,
-    /// resync, tools, amplification, cluster: mebibytes of values; limit: the limit (default 1024)
+    /// resync, tools, amplification, cluster, memory --variant applications: mebibytes of values; limit: the limit (default 1024)
     #[argh(option, default = "1024")]
     state_mib: u32,
     /// limit: in disk mode
@@ -96,7 +96,7 @@ pub(crate) struct Options {
     /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
-    /// for `production` only this variant: plain, tls, five or slow-disks (repeatable)
+    /// for `production` only this variant: plain, tls, five or slow-disks (repeatable); for `memory`: applications
     #[argh(option)]
     variant: Vec<String>,
     /// spec: the folder test-suites of the PyPI package redis-benchmarks-specification

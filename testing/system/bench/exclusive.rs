@@ -164,3 +164,15 @@ fn the_figures_of_moving_data_have_rates() {
         );
     }
 }
+
+#[test]
+fn the_figure_of_applications_data_has_the_memory_of_both_sides() {
+    if !root_or_skip("the figure `memory`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let options = "--variant applications --row 4 --row 5 --state-mib 16";
+    let rows = rows("memory", &options.split(' ').collect::<Vec<_>>());
+    assert_eq!(column(&rows, "keys"), column(&rows, "peer's keys"));
+    let ratios = column(&rows, "ratio for a key");
+    assert!(ratios.len() == 2 && ratios.iter().all(|ratio| ratio.as_f64() > Some(0.0)));
+}

@@ -78,7 +78,7 @@ fn mib_with_children(pid: u32) -> Result<u64> {
 }
 
 /// The most of any server, in MiB.
-fn most_mib(servers: &Servers, name: &str) -> Result<u64> {
+pub(super) fn most_mib(servers: &Servers, name: &str) -> Result<u64> {
     Ok(of_processes(servers, "status", name)?
         .into_iter()
         .max()

@@ -1,6 +1,8 @@
 //! By how much resident memory grows when empty servers get data of some shape.
 
-use anyhow::Result;
+mod applications;
+
+use anyhow::{Result, bail};
 use electrode_vr::SplitMix64;
 
 use super::servers::{Servers, Setup, peer_version};
@@ -62,6 +64,11 @@ fn command(pattern: &str, item: usize, items: usize) -> String {
 
 /// Two rows for each shape, on servers of its own.
 pub(crate) fn measure(options: &Options) -> Result<Table> {
+    match &options.variant[..] {
+        [] => {}
+        [only] if only == "applications" => return applications::measure(options),
+        other => bail!("--variant {}: expected applications", other.join(", ")),
+    }
     let mut rows = Vec::new();
     let is_wanted = |row: &usize| options.row.is_empty() || options.row.contains(row);
     for shape @ (name, items, ..) in (1..=SHAPES.len())

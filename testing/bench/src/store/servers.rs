@@ -50,6 +50,7 @@ pub(super) enum Setup {
     OursAsShipped,
     OursWithBackupLeases,
     OursOnDisk,
+    OursAdaptive,
     OursEncrypted,
     Peer,
     PeerOnDisk,
@@ -239,6 +240,7 @@ impl Servers {
             Setup::OursAsShipped => ("auto", &["--read-leases"]),
             Setup::OursWithBackupLeases => ("all", &["--backup-leases"]),
             Setup::OursOnDisk => ("all", &["--durability", "disk"]),
+            Setup::OursAdaptive => ("auto", &["--durability", "adaptive"]),
             _ => ("all", &[]),
         };
         // Each replica has a namespace of its own.
