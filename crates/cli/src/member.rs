@@ -129,10 +129,10 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
     let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
     let wish = match words.as_slice() {
         ["list"] => Wish::List,
-        ["add", address] => Wish::Add(resolve(address)?),
+        ["add", address] => Wish::Add(Place::of(address)?),
         ["promote", index] => Wish::Promote(replica(index)?),
         ["remove", index] => Wish::Remove(replica(index)?),
-        ["replace", index, address] => Wish::Replace(replica(index)?, resolve(address)?),
+        ["replace", index, address] => Wish::Replace(replica(index)?, Place::of(address)?),
         _ => bail!(
             "expected list, add HOST:PORT, promote INDEX, remove INDEX or replace INDEX HOST:PORT"
         ),
@@ -167,8 +167,8 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::List if arguments.as_config && lacks_cluster() => bail!(NO_CLUSTER_LINES),
         Wish::List if arguments.as_config => return config(&groups),
         Wish::List => {}
-        Wish::Add(address) => {
-            let index = groups.add_learner(address)?;
+        Wish::Add(place) => {
+            let index = groups.add_learner(place.beside(groups.first())?)?;
             let (table, start) = (groups.table(), how_to_start(&config(&groups)?, index));
             return Ok(format!(
                 "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
@@ -176,9 +176,9 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         }
         Wish::Promote(index) => groups.change(Some(index), None, until)?,
         Wish::Remove(index) => groups.change(None, Some(index), until)?,
-        Wish::Replace(index, address) => {
+        Wish::Replace(index, place) => {
             changed(groups.last(), None, Some(index))?;
-            let new = groups.add_learner(address)?;
+            let new = groups.add_learner(place.beside(groups.first())?)?;
             eprint!("{}", how_to_start(&config(&groups)?, new));
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
@@ -210,10 +210,10 @@ fn is_in_cluster(addresses: &[SocketAddr]) -> bool {
 
 enum Wish {
     List,
-    Add(SocketAddr),
+    Add(Place),
     Promote(ReplicaId),
     Remove(ReplicaId),
-    Replace(ReplicaId, SocketAddr),
+    Replace(ReplicaId, Place),
 }
 
 fn left(until: Instant) -> Duration {
@@ -227,14 +227,39 @@ pub(crate) fn replica(word: &str) -> anyhow::Result<ReplicaId> {
     index.map(ReplicaId)
 }
 
-/// The address of `host:port`. The group keeps addresses, not names.
-fn resolve(word: &str) -> anyhow::Result<SocketAddr> {
-    let config = Config::parse(&format!("replica {word}\n"), "HOST:PORT")?;
-    let addresses = config.resolve()?;
-    let address = addresses.first().copied();
-    address
-        .filter(|address| address.port() != 0)
-        .with_context(|| format!("{word}: expected a host and a port"))
+/// A new member's `host:port`. The group keeps addresses, not names.
+struct Place {
+    address: SocketAddr,
+    name: Option<String>,
+}
+
+impl Place {
+    fn of(word: &str) -> anyhow::Result<Place> {
+        let config = Config::parse(&format!("replica {word}\n"), "HOST:PORT")?;
+        let address = config.resolve()?.first().copied();
+        let address = address
+            .filter(|address| address.port() != 0)
+            .with_context(|| format!("{word}: expected a host and a port"))?;
+        let name = config.has_names().then(|| word.to_owned());
+        Ok(Place { address, name })
+    }
+
+    /// Its address, if these members can reach that. A hosts file often gives loopback for its machine's own name.
+    fn beside(&self, epoch: &Epoch) -> anyhow::Result<SocketAddr> {
+        let members = Config::parse(&as_config(epoch), "the group's members")?.resolve()?;
+        let is_remote = |address: &SocketAddr| address.port() != 0 && !address.ip().is_loopback();
+        if let Some(name) = &self.name
+            && !is_remote(&self.address)
+            && members.iter().any(is_remote)
+        {
+            bail!(
+                "{name} gives {} on this machine, which the other members can't reach: give the new machine's IP address, \
+                 or correct /etc/hosts",
+                self.address.ip()
+            );
+        }
+        Ok(self.address)
+    }
 }
 
 fn how_to_start(config: &str, index: ReplicaId) -> String {
@@ -282,11 +307,24 @@ mod tests {
     }
 
     #[test]
+    fn a_name_that_gives_loopback_joins_only_members_on_loopback() {
+        let beside = |word, member| Place::of(word).unwrap().beside(&Epoch::first([member]));
+        let error = beside("localhost:7001", "10.0.0.1:7000").unwrap_err();
+        assert!(error.to_string().contains("/etc/hosts"), "{error}");
+        for (word, member) in [
+            ("localhost:7001", "127.0.0.1:7000"),
+            ("127.0.0.1:7001", "10.0.0.1:7000"),
+        ] {
+            assert!(beside(word, member).unwrap().ip().is_loopback());
+        }
+    }
+
+    #[test]
     fn a_member_that_is_not_there_is_named() {
         let epoch = Epoch::first(["10.0.0.1:7000"]);
         let error = changed(&epoch, None, Some(ReplicaId(3))).unwrap_err();
         assert!(error.to_string().contains("3: no member"), "{error}");
         assert!(replica("15").is_err() && replica("x").is_err());
-        assert!(resolve("none").is_err() && resolve("10.0.0.1").is_err());
+        assert!(Place::of("none").is_err() && Place::of("10.0.0.1").is_err());
     }
 }
