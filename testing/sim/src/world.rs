@@ -237,6 +237,8 @@ pub(crate) struct World {
 pub(crate) struct Counts {
     pub(crate) crashes: u64,
     pub(crate) packets: u64,
+    /// The bytes of those packets.
+    pub(crate) bytes: u64,
     pub(crate) lost: u64,
     pub(crate) kernel_answers: u64,
     /// Writes and reads of clients that kernels answered.

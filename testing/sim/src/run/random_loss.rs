@@ -10,19 +10,25 @@ use crate::Programs;
 use crate::checks::Rule;
 use crate::plan::{MS, Plan};
 use crate::random::Random;
+use crate::world::World;
 
 const NO_FALLBACK: Rule = Rule {
     name: "random loss makes a primary send hardly any Prepare twice",
     source: "docs/internals/protocol.md, rule 25",
 };
 
-/// The milliseconds of loss.
+const FEW_MORE_BYTES: Rule = Rule {
+    name: "with 2 % loss a request takes at most 1.15 times the bytes that it takes without",
+    source: "docs/internals/protocol.md, rule 25",
+};
+
+/// The milliseconds of loss, and those before it.
 const LOSSY_MS: u64 = 1000;
 
 /// Runs the seed's load and durability mode.
 ///
 /// # Errors
-/// A backup gets unicast copies for more than a tenth of the time, or another rule is broken.
+/// A backup gets unicast copies for more than a tenth of the time, requests take too many bytes, or another rule is broken.
 pub fn run_random_loss(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut random = Random::new(seed);
     let mut plan = Plan::for_speed(1_000_000);
@@ -32,6 +38,9 @@ pub fn run_random_loss(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fai
     plan.disk = random.chance(500);
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 200 * MS)?;
+        let start = traffic(world);
+        run_for(world, LOSSY_MS * MS)?;
+        let calm = traffic(world);
         world.set_calm(false);
         let mut doubled_ms = 0;
         for _ in 0..LOSSY_MS {
@@ -48,6 +57,17 @@ pub fn run_random_loss(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fai
             );
             return Err(broken(NO_FALLBACK, text));
         }
+        let [without, with] = [(start, calm), (calm, traffic(world))]
+            .map(|(before, after)| (after.0 - before.0) / (after.1 - before.1).max(1));
+        if 100 * with > 115 * without {
+            let text = format!("{with} bytes instead of {without}");
+            return Err(broken(FEW_MORE_BYTES, text));
+        }
         Ok(report)
     })
+}
+
+/// The bytes that all hosts have sent so far, and the requests that were answered.
+fn traffic(world: &World) -> (u64, u64) {
+    (world.counts.bytes, report(world).requests)
 }

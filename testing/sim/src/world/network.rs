@@ -91,6 +91,7 @@ impl World {
 
     fn travel(&mut self, from: Host, to: Host, frame: Vec<u8>, by_kernel: bool) {
         self.counts.packets += 1;
+        self.counts.bytes += frame.len() as u64;
         if self.keep_acks && self.kept_back(to, &frame) {
             self.counts.lost += 1;
             return;

@@ -327,7 +327,7 @@ fn the_clients_of_all_replicas_see_one_sequential_store() {
 #[cfg(not(electrode_mutations))]
 #[test]
 fn no_command_and_no_change_of_settings_or_users_loses_a_write() {
-    run_seeds(20, operated::run, &operated::KINDS);
+    run_seeds(40, operated::run, &operated::KINDS);
 }
 
 #[cfg(not(electrode_mutations))]
