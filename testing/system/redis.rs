@@ -23,6 +23,7 @@ mod memory_limit;
 mod metrics;
 mod native_port;
 mod page;
+mod previous_commands;
 mod production;
 mod programs;
 mod recipes;

@@ -27,11 +27,17 @@ fn is_skipped() -> bool {
 
 /// Runs a test with a group whose replicas have file systems of their own.
 fn with_group(replicas: usize, programs: &str, test: impl FnOnce(&mut Group, &[Disk]) + Send) {
+    serve_on_disks(idle(replicas, programs), test);
+}
+
+fn idle(replicas: usize, programs: &str) -> TestGroup {
     let launch = launch(timeout_factor())
         .accelerate(programs)
         .with(&["--durability=adaptive"]);
-    let replicas =
-        TestGroup::in_namespaces(replicas, false, HostOptions::default(), &launch).unwrap();
+    TestGroup::in_namespaces(replicas, false, HostOptions::default(), &launch).unwrap()
+}
+
+fn serve_on_disks(replicas: TestGroup, test: impl FnOnce(&mut Group, &[Disk]) + Send) {
     let disks: Vec<_> = (0..replicas.size())
         .map(|index| Disk::new(&replicas.state_dir(index), 64 << 20).unwrap())
         .collect();

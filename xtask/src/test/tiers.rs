@@ -31,14 +31,18 @@ pub(super) enum Lane {
 }
 
 /// The tests that run the previous release, which has to be built first.
-const UPGRADES: [&str; 2] = [
+const UPGRADES: [&str; 4] = [
+    "cli/system::redis::adaptive::absent_voters::this_release_and_the_previous",
     "cli/system::redis::adaptive::this_release_and_the_previous",
     "cli/system::redis::cluster::machines::upgrade::",
+    "cli/system::redis::previous_commands::",
 ];
 
 const ALL: &[&str] = &[
     UPGRADES[0],
     UPGRADES[1],
+    UPGRADES[2],
+    UPGRADES[3],
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
     // The gate runs the first 100 of these seeds.
@@ -167,8 +171,12 @@ const SLOW: &[&str] = &[
     "sim/sim",
 ];
 
-/// The tests that only compute. They use no command, socket or real time, so they pass however long they wait for a CPU.
+/// The tests that only compute. They use no socket or real time, so they pass however long they wait for a CPU.
 const COMPUTING: &[&str] = &[
+    "bpf-asm/bpf_asm::builder_compile_fail::",
+    "dataplane/kernel::foreign::",
+    "dataplane/kernel::mutation::",
+    "dataplane/kernel::refused::",
     "fastpath/",
     "journal/",
     "parts/",

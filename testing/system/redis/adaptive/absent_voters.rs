@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use electrode_lab::{Disk, patience};
 use redis::Commands as _;
 
-use super::{cut_power, is_skipped, under_load, with_group};
+use super::{cut_power, idle, is_skipped, lead_with, serve_on_disks, under_load, with_group};
 use crate::redis::archive::Archive;
 use crate::redis::harness::Group;
 use crate::redis::source::{connect, expect};
-use crate::setup;
+use crate::{release, setup};
 
 fn listed(replicas: &[usize]) -> String {
     let indexes: Vec<String> = replicas.iter().map(usize::to_string).collect();
@@ -53,14 +53,15 @@ fn start_and_wait(group: &mut Group, present: &[usize]) -> bool {
 }
 
 /// A bare majority loses power under load, and returns. The primary and the others keep running, but are stopped
-/// meanwhile. Returns the majority, which waits, and the absent voters.
-fn lose_majority(group: &mut Group, disks: &[Disk]) -> (Vec<usize>, Vec<usize>) {
+/// meanwhile. Returns the majority, which waits, and the absent members. The first `voters` replicas vote.
+fn lose_majority(group: &mut Group, disks: &[Disk], voters: usize) -> (Vec<usize>, Vec<usize>) {
     for _ in 0..10 {
         let (mut present, mut absent) = (Vec::new(), Vec::new());
         under_load(group, |group| {
             absent = vec![group.primary()];
-            present = group.backups();
-            absent.extend(present.split_off(group.size() / 2 + 1));
+            present = group.live();
+            present.retain(|index| *index != absent[0]);
+            absent.extend(present.split_off(voters / 2 + 1));
             cut_power(group, disks, &present);
         });
         absent.sort_unstable();
@@ -89,7 +90,7 @@ fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
                 .arg(&[1, 1, 0])
                 .exec(&mut connection)
                 .unwrap();
-            let (present, absent) = lose_majority(group, disks);
+            let (present, absent) = lose_majority(group, disks, replicas);
 
             let command = format!("confirm-loss --without {}", listed(&absent));
             group.poll("the remedy in status", || {
@@ -151,6 +152,80 @@ fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
     }
 }
 
+/// Writes at a survivor, and lets the absent members return. Then all must have the same state, also after a restart.
+fn expect_rejoin(group: &mut Group, survivor: usize, absent: &[usize]) {
+    let () = connect(group, survivor).set("later", "yes").unwrap();
+    absent.iter().for_each(|index| group.resume(*index));
+    group.wait_equal();
+    for index in absent.iter().copied() {
+        assert_eq!(connect(group, index).get("later"), Ok("yes".to_owned()));
+        group.kill(index);
+        group.spawn(index);
+        group.wait_equal();
+    }
+}
+
+#[test]
+fn a_learner_gives_a_backup_file_while_the_group_waits_and_follows_it_past_the_loss() {
+    const LEARNER: usize = 3;
+    if is_skipped() {
+        return;
+    }
+    with_group(5, "none", |group, disks| {
+        let members = expect(group, &["member", "list", "--as-config"], 0, "");
+        let mut lines = members
+            .lines()
+            .filter_map(|line| line.strip_prefix("replica "));
+        let address = lines.nth(LEARNER).unwrap();
+        lead_with(group, 0);
+        for index in [4, LEARNER] {
+            admin(group, &format!("member remove {index}"), 0, "");
+            group.wait_exit(index);
+        }
+        for entry in fs::read_dir(group.state_dir(LEARNER)).unwrap() {
+            let path = entry.unwrap().path();
+            (fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path))).unwrap();
+        }
+        let add = format!("member add {address}");
+        admin(group, &add, 0, "Replica 3 is a learner");
+        group.spawn(LEARNER);
+        group.wait_equal();
+
+        let (present, absent) = lose_majority(group, disks, 3);
+        group.resume(LEARNER);
+        let file = group.config().with_extension("backup");
+        let file = file.to_str().unwrap();
+        let backup = format!("backup --replica {LEARNER} --output {file}");
+        admin(group, &backup, 0, "warning");
+        expect(group, &["restore", file, "--check"], 0, "");
+
+        go_on_without(group, &absent[..1], "may be lost");
+        expect_rejoin(group, present[0], &absent);
+    });
+}
+
+#[test]
+fn this_release_and_the_previous_one_go_on_without_a_voter() {
+    const OLD: usize = 2;
+    let Some(previous) = release("previous") else {
+        return;
+    };
+    if is_skipped() {
+        return;
+    }
+    // The old replica is absent, a new primary or its backup.
+    for primary in [OLD, 1, 0] {
+        let mut replicas = idle(3, "none");
+        replicas.launch_mut(OLD).binary.clone_from(&previous);
+        serve_on_disks(replicas, |group, disks| {
+            lead_with(group, primary);
+            let (present, absent) = lose_majority(group, disks, 3);
+            go_on_without(group, &absent, "may be lost");
+            expect_rejoin(group, present[0], &absent);
+        });
+    }
+}
+
 /// The content of a replica's promise and log.
 fn read_files(state_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let log = fs::read_dir(state_dir.join("log")).unwrap();
@@ -170,7 +245,7 @@ fn an_archive_that_is_ahead_of_a_recorded_loss_goes_on_from_a_checkpoint() {
     with_group(3, "none", |group, disks| {
         let archive = Archive::new();
         let mut archiver = archive.start(group, &[]);
-        let (present, absent) = lose_majority(group, disks);
+        let (present, absent) = lose_majority(group, disks, 3);
         let (rolled_back, absent) = (present[0], absent[0]);
         present.iter().for_each(|index| group.kill(*index));
         let files = read_files(&group.state_dir(rolled_back));
