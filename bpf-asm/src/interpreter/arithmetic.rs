@@ -3,7 +3,7 @@
 use crate::insn::{AluOp, AtomicOp, EndianKind, JumpOp, Size};
 
 /// `a op b` on 64 bits.
-#[inline]
+#[inline(always)]
 pub(crate) fn alu64(op: AluOp, a: u64, b: u64) -> u64 {
     let (signed_a, signed_b) = (a.cast_signed(), b.cast_signed());
     match op {

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use super::arithmetic::alu64;
 use super::context::Context;
 use super::event::EventInput;
 use super::fault::{Fault, FaultKind, Place};
@@ -239,6 +240,7 @@ impl Cpu {
         loop {
             let image = Rc::clone(&self.image);
             loop {
+                self.run_arithmetic(&image);
                 match self.one(&image, state)? {
                     Flow::Next | Flow::Blocked => {}
                     Flow::Switched => break,
@@ -246,6 +248,32 @@ impl Cpu {
                 }
             }
         }
+    }
+
+    /// Runs the next operations while they are 64-bit arithmetic on numbers, as most of a checksum is. Those can't fault,
+    /// so this loop keeps its counters in the processor's registers.
+    #[inline]
+    fn run_arithmetic(&mut self, image: &Image) {
+        let next = image.ops.get(self.pc as usize..).unwrap_or_default();
+        let allowed = usize::try_from(self.budget.saturating_sub(self.executed));
+        let mut done = 0;
+        for op in next.iter().take(allowed.unwrap_or(usize::MAX)) {
+            let (op, dst, operand) = match *op {
+                Op::Alu64Imm { op, dst, imm } => (op, dst, imm),
+                Op::Alu64Reg { op, dst, src } => match self.registers[usize::from(src)] {
+                    Value::Scalar(operand) => (op, dst, operand),
+                    _ => break,
+                },
+                _ => break,
+            };
+            let Value::Scalar(number) = &mut self.registers[usize::from(dst)] else {
+                break;
+            };
+            *number = alu64(op, *number, operand);
+            done += 1;
+        }
+        self.pc += done;
+        self.executed += u64::from(done);
     }
 
     /// Runs one operation of `image`, which must be the current one.
