@@ -120,7 +120,7 @@ pub(crate) fn run(arguments: &Deb) -> Result<()> {
     crate::cargo::run(BUILD)?;
     let binary = target()?.join("dist/electrode");
     let folder = target()?.join("debian");
-    let package = package(&binary, &folder, VERSION)?;
+    let package = package(&binary, &folder, VERSION, "xz")?;
     println!("{}", package.display());
     if arguments.install {
         clean_tree::install(&package, &arguments.suite, &folder.join("root"))?;
@@ -129,7 +129,12 @@ pub(crate) fn run(arguments: &Deb) -> Result<()> {
 }
 
 /// Writes the package for this binary into a folder. Returns its path.
-pub(crate) fn package(binary: &Path, folder: &Path, version: &str) -> Result<PathBuf> {
+pub(crate) fn package(
+    binary: &Path,
+    folder: &Path,
+    version: &str,
+    compressor: &str,
+) -> Result<PathBuf> {
     let tree = folder.join("tree");
     let _ = fs::remove_dir_all(&tree);
     place(
@@ -156,7 +161,7 @@ pub(crate) fn package(binary: &Path, folder: &Path, version: &str) -> Result<Pat
     }
     let package = folder.join(format!("electrode_{version}_{architecture}.deb"));
     let output = Command::new("dpkg-deb")
-        .args(["--root-owner-group", "--build"])
+        .args(["--root-owner-group", &format!("-Z{compressor}"), "--build"])
         .args([&tree, &package])
         // The package contains no other time, so that it can be reproduced.
         .env(
@@ -280,7 +285,7 @@ mod tests {
             return;
         }
         let folder = tempfile::tempdir().unwrap();
-        let package = package(&binary, folder.path(), VERSION).unwrap();
+        let package = package(&binary, folder.path(), VERSION, "none").unwrap();
         let mut contents = Command::new("dpkg-deb");
         let output = contents.arg("--contents").arg(package).output().unwrap();
         let contents = String::from_utf8_lossy(&output.stdout);

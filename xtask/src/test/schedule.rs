@@ -2,7 +2,8 @@
 //!
 //! The foreground runs the system tests, and then the other tests that depend on real time. The
 //! background has the lowest priority: it compiles the remaining test binaries, and runs the tests
-//! that only compute. Tests that need the CPUs to themselves run one at a time, at the foreground's end.
+//! that only compute. Tests that need the CPUs to themselves run one at a time. They mostly wait,
+//! so those of the system tests come first, while the background has most work.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{panic, thread};
@@ -52,12 +53,13 @@ impl<'s> Schedule<'s> {
             Ok(())
         };
         let foreground = |report: &mut Report| {
+            self.run_suite(&self.suites.system, Lane::Exclusive, report)?;
             self.run_suite(&self.suites.system, Lane::Foreground, report)?;
             for suite in self.suites.others()? {
                 self.run_suite(suite, Lane::Foreground, report)?;
             }
             (self.foreground)(report)?;
-            for suite in self.suites.all()? {
+            for suite in self.suites.others()? {
                 self.run_suite(suite, Lane::Exclusive, report)?;
             }
             compute(report)

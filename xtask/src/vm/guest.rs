@@ -144,7 +144,7 @@ pub(crate) fn write_debian(
         ("electrode", previous, deb::VERSION),
         ("electrode-next", &built.electrode, next.as_str()),
     ] {
-        let package = deb::package(binary, &folder, version)?;
+        let package = deb::package(binary, &folder, version, "gzip")?;
         archive.copy(&format!("packages/{name}.deb"), &package)?;
     }
     for path in NIXOS {
