@@ -91,24 +91,20 @@ pub struct StatusReport {
     pub commits_stalled: bool,
     /// The file by which it records that the group has lost acknowledged writes. An operator confirms the loss by
     /// removing the file.
-    #[serde(default)]
     pub lost_writes: Option<String>,
     /// What a write waits for now: a majority's `memory` or `disks`; or with adaptive durability the `receipts` of one voter
     /// more, or `receipts or disks`, whichever come first.
     #[serde(default)]
     pub commits_by: String,
     /// Why a primary with adaptive durability commits by `disks` now.
-    #[serde(default)]
     pub disks_reason: Option<String>,
     /// Committed ops that aren't on this replica's disk yet; 0 in memory mode.
     #[serde(default)]
     pub unsynced_ops: u64,
     /// Too many machines failed at once, and writes after this Unix time in milliseconds may be lost. `electrode confirm-loss`
     /// clears it.
-    #[serde(default)]
     pub possible_loss_after_ms: Option<u64>,
     /// The op that records the group's latest such loss, confirmed or not.
-    #[serde(default)]
     pub latest_loss_op: Option<u64>,
     /// The absent voters that a majority waits for after such a failure. `electrode confirm-loss --without` ends the wait.
     #[serde(default)]
@@ -150,7 +146,6 @@ pub struct StatusReport {
     /// The digest of the state machine at `commit`, keyed in the same way.
     pub state_digest: String,
     /// How the replicas' states differ, if this replica has found that they do.
-    #[serde(default)]
     pub divergence: Option<DivergenceReport>,
     /// How often it has found that since its start.
     #[serde(default)]
@@ -162,13 +157,11 @@ pub struct StatusReport {
     #[serde(default)]
     pub outvoted_files: Vec<String>,
     /// Why such a file can't be written. The state isn't repaired meanwhile.
-    #[serde(default)]
     pub outvoted_error: Option<String>,
     /// The group's cluster, if it is in one or is to join one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterReport>,
     /// Its load, and the memory and disk that it uses; `None` from releases before 0.5.0.
-    #[serde(default)]
     pub usage: Option<UsageReport>,
     /// How much of the fast path is in use.
     pub accelerated: Accelerated,
@@ -314,31 +307,23 @@ pub struct ClusterReport {
     /// At the primary: what keeps the group from joining, or from reaching another.
     pub problem: Option<String>,
     /// At the primary: how its users, functions or settings differ from those of another group.
-    #[serde(default)]
     pub difference: Option<String>,
     /// The `shard` lines of the groups that the replica's file lacked at its start.
     #[serde(default)]
     pub unlisted: Vec<String>,
     /// The shard that orders the changes of users, functions and settings, if the cluster has a catalog of those.
-    #[serde(default)]
     pub catalog_owner: Option<u16>,
     /// The revision of this group's copy of the catalog.
-    #[serde(default)]
     pub catalog_revision: Option<u64>,
     /// At the primary, with a line `shards`: the number of shards that each machine has to run.
-    #[serde(default)]
     pub shard_count: Option<u16>,
     /// With a line `shards`: the number of shards for which this machine's ports suffice.
-    #[serde(default)]
     pub most_shards: Option<u16>,
     /// At shard 0 of a line `shards`: the first further shard that can't start, since a port of it is in use on this machine.
-    #[serde(default)]
     pub blocked_shard: Option<u16>,
     /// The port that is in use.
-    #[serde(default)]
     pub blocked_port: Option<u16>,
     /// At shard 0 of a line `shards`: the bytes of memory that this machine's shards may use together.
-    #[serde(default)]
     pub machine_memory: Option<u64>,
     /// All groups. A reply to `electrode status` lacks them if they are too many.
     pub shards: Vec<ShardReport>,
@@ -394,7 +379,6 @@ pub struct PeerReport {
     #[serde(default)]
     pub stream_open: bool,
     /// Why there is no stream, although one was needed.
-    #[serde(default)]
     pub stream_error: Option<String>,
 }
 
