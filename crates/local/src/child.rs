@@ -83,28 +83,12 @@ impl Child {
         Ok(rustix::process::kill_process(pid, signal)?)
     }
 
-    /// SIGTERM: asks the process to end.
-    ///
-    /// # Errors
-    /// As [`Child::signal`].
-    pub fn terminate(&self) -> std::io::Result<()> {
-        self.signal(rustix::process::Signal::TERM)
-    }
-
     /// SIGSTOP: the process stands still, but its programs in the kernel go on.
     ///
     /// # Errors
     /// As [`Child::signal`].
     pub fn pause(&self) -> std::io::Result<()> {
         self.signal(rustix::process::Signal::STOP)
-    }
-
-    /// SIGCONT: ends [`Child::pause`].
-    ///
-    /// # Errors
-    /// As [`Child::signal`].
-    pub fn resume(&self) -> std::io::Result<()> {
-        self.signal(rustix::process::Signal::CONT)
     }
 
     /// SIGKILL, as if its machine had lost power. Returns when the process is gone.

@@ -53,12 +53,12 @@ impl Loaded {
         let mut ebpf = loaded.map_err(refused(&loading))?;
         match kind {
             ProgramKind::Xdp | ProgramKind::XdpFrags => {
-                xdp(&mut ebpf, &name)?
+                find::<Xdp>(&mut ebpf, &name)?
                     .load()
                     .map_err(rejected(&loading, &linked))?;
             }
             ProgramKind::Classifier => {
-                classifier(&mut ebpf, &name)?
+                find::<SchedClassifier>(&mut ebpf, &name)?
                     .load()
                     .map_err(rejected(&loading, &linked))?;
             }
@@ -77,14 +77,14 @@ impl Loaded {
     pub(crate) fn attach(&mut self, namespace: &str, interface: &str) -> Result<(), LabError> {
         let attaching = format!("attaching the program {} to {interface}", self.name);
         namespace::run(namespace, || match self.kind {
-            ProgramKind::Xdp | ProgramKind::XdpFrags => xdp(&mut self.ebpf, &self.name)?
+            ProgramKind::Xdp | ProgramKind::XdpFrags => find::<Xdp>(&mut self.ebpf, &self.name)?
                 .attach(interface, XdpMode::Driver)
                 .map(drop)
                 .map_err(refused(&attaching)),
             ProgramKind::Classifier => {
                 // This fails if there is a clsact qdisc already. From Linux 6.6 on none is needed.
                 let _ = aya::programs::tc::qdisc_add_clsact(interface);
-                let program = classifier(&mut self.ebpf, &self.name)?;
+                let program = find::<SchedClassifier>(&mut self.ebpf, &self.name)?;
                 // It comes before existing programs, as another software's filter might.
                 let first = TcAttachOptions::TcxOrder(LinkOrder::first());
                 let filter = TcAttachOptions::Netlink(aya::programs::tc::NlOptions {
@@ -184,14 +184,10 @@ fn rejected(doing: &str, linked: &Linked) -> impl FnOnce(ProgramError) -> LabErr
     }
 }
 
-fn xdp<'a>(ebpf: &'a mut Ebpf, name: &str) -> Result<&'a mut Xdp, LabError> {
-    let program = ebpf
-        .program_mut(name)
-        .ok_or_else(|| missing(name, "gone"))?;
-    program.try_into().map_err(|error| missing(name, error))
-}
-
-fn classifier<'a>(ebpf: &'a mut Ebpf, name: &str) -> Result<&'a mut SchedClassifier, LabError> {
+fn find<'a, P>(ebpf: &'a mut Ebpf, name: &str) -> Result<&'a mut P, LabError>
+where
+    &'a mut P: TryFrom<&'a mut aya::programs::Program, Error = ProgramError>,
+{
     let program = ebpf
         .program_mut(name)
         .ok_or_else(|| missing(name, "gone"))?;
