@@ -4,8 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::thread;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use electrode_store::rdb::{Restore, Summary};
-use electrode_store::slot::slot_of;
+use electrode_store::rdb::Summary;
 
 use super::commands::{Outdated, SLOTS_MOVED, Writes};
 use super::connection::{Connection, Start};
@@ -296,19 +295,7 @@ impl Follower<'_> {
         (self.has_begun, self.is_outdated) = (true, false);
         writers.load(&summary.libraries)?;
         for (node, file) in self.nodes.iter().zip(&files) {
-            let is_own = |key: &[u8]| {
-                node.slots
-                    .as_ref()
-                    .is_none_or(|it| it.contains(slot_of(key)))
-            };
-            let write = |restore: Restore<'_>| {
-                if is_own(restore.key) {
-                    writers.add(&restore)
-                } else {
-                    Ok(())
-                }
-            };
-            read_file(import, file, "importing", write)?;
+            writers.add_file(import, file, node.slots.as_ref())?;
         }
         writers.finish()?;
         let offsets = Offsets {

@@ -30,7 +30,6 @@ use electrode_redis_server::net::tls::TlsClient;
 use electrode_replica::saved::now;
 use electrode_store::cluster::Ranges;
 use electrode_store::rdb::{self, Restore, Summary};
-use electrode_store::slot::slot_of;
 use indicatif::HumanCount;
 
 use connection::Connection;
@@ -142,12 +141,7 @@ impl Options<'_> {
             Some(source) => (nodes::download(source).context(name)?, Summary::default()),
             None => {
                 let (file, notes) = self.open(source, name.as_ref()).context(name.clone())?;
-                let summary = Summary {
-                    skipped: notes.skipped,
-                    is_cluster_node: notes.is_cluster_node,
-                    ..Summary::default()
-                };
-                (vec![(name, file, None)], summary)
+                (vec![(name, file, None)], notes)
             }
         };
         for (name, file, _) in &parts {
@@ -194,11 +188,8 @@ impl Options<'_> {
         }
         writers.load(&summary.libraries).map_err(Failure::Midway)?;
         for (_, file, slots) in &parts {
-            let write = |restore: Restore<'_>| match slots {
-                Some(slots) if !slots.contains(slot_of(restore.key)) => Ok(()),
-                _ => writers.add(&restore),
-            };
-            read_file(import, file, "importing", write).map_err(Failure::Midway)?;
+            let written = writers.add_file(import, file, slots.as_ref());
+            written.map_err(Failure::Midway)?;
         }
         let kept = writers.finish().map_err(Failure::Midway)?;
         report(

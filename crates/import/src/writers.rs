@@ -1,13 +1,14 @@
 //! Sends each key to the group that owns it.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 
 use anyhow::{Result, ensure};
 use electrode::Client;
 use electrode_store::batch::DATABASES;
-use electrode_store::cluster::{Shard, SlotMap};
+use electrode_store::cluster::{Ranges, Shard, SlotMap};
 use electrode_store::error_kind::ErrorKind;
-use electrode_store::rdb::{Restore, Summary};
+use electrode_store::rdb::{Import, Restore, Summary};
 use electrode_store::slot::slot_of;
 
 use super::position::Position;
@@ -109,15 +110,23 @@ impl Writers {
         results.into_iter().collect()
     }
 
-    pub(super) fn add(&mut self, restore: &Restore<'_>) -> Result<()> {
-        let shard = self
-            .map
-            .as_ref()
-            .map_or(0, |map| map.owner(slot_of(restore.key)));
-        self.writers
-            .get_mut(&shard)
-            .expect("every owner is listed")
-            .add(restore)
+    /// Writes the keys of an RDB file: all, or only those of `slots`.
+    pub(super) fn add_file(
+        &mut self,
+        import: Import<'_>,
+        file: &File,
+        slots: Option<&Ranges>,
+    ) -> Result<()> {
+        let write = |restore: Restore<'_>| {
+            let slot = || slot_of(restore.key);
+            if slots.is_some_and(|own| !own.contains(slot())) {
+                return Ok(());
+            }
+            let shard = self.map.as_ref().map_or(0, |map| map.owner(slot()));
+            let writer = self.writers.get_mut(&shard);
+            writer.expect("every owner is listed").add(&restore)
+        };
+        crate::read_file(import, file, "importing", write).map(drop)
     }
 
     /// As [`Writer::finish`].
