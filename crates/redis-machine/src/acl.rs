@@ -18,7 +18,7 @@ use electrode_store::commands::{matches, pattern_option};
 use sha2::{Digest, Sha256};
 
 pub use rules::{category, prepared};
-pub(crate) use {rules::hashed, text::digest_of};
+pub(crate) use {rules::hashed, text::digest_of, text::hex};
 
 /// The user of a connection that hasn't said who it is.
 pub const DEFAULT_USER: &str = "default";

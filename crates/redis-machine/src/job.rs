@@ -9,9 +9,10 @@ use std::thread::{self, JoinHandle};
 const STACK: usize = 32 << 20;
 
 /// How long work is done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Workers {
     /// Each job has a thread.
+    #[default]
     Threads,
     /// For the simulator: a job runs at once, and then pretends to be busy for up to so many polls.
     Simulated(u32),

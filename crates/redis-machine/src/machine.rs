@@ -32,7 +32,7 @@ const SPOOLS_FROM: u64 = 16;
 #[derive(Clone, Debug)]
 pub struct Machine(Rc<Shared>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     store: RefCell<Kv>,
     defragmentation: RefCell<Defragmentation>,
@@ -80,23 +80,8 @@ impl Machine {
     pub fn new(store: Kv, workers: Workers) -> Machine {
         Machine(Rc::new(Shared {
             store: RefCell::new(store),
-            defragmentation: RefCell::default(),
             workers,
-            time_slice: TimeSlice::default(),
-            thread_clock: Cell::default(),
-            resident: Cell::default(),
-            is_defragmenting: Cell::default(),
-            headroom: RefCell::default(),
-            memory_wait: Arc::default(),
-            flags: Cell::default(),
-            has_other_groups: Cell::default(),
-            claims_all_slots: Cell::default(),
-            had_keys: Cell::default(),
-            spools: RefCell::default(),
-            snapshots: RefCell::default(),
-            resolving: RefCell::default(),
-            facts: RefCell::default(),
-            applying: RefCell::default(),
+            ..Shared::default()
         }))
     }
 

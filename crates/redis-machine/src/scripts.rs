@@ -93,7 +93,7 @@ struct Script<'a> {
 /// The limits of Lua code.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "lua"), expect(dead_code, reason = "only Lua reads it"))]
-struct Limits {
+pub(crate) struct Limits {
     /// Whether they are those of a worker.
     long: bool,
     time: TimeLimit,
@@ -137,17 +137,13 @@ pub(crate) struct Run {
     /// The feature level of the op.
     level: u32,
     facts: Option<Arc<Facts>>,
-    long: bool,
-    /// Both as in [`Limits`].
-    budget: usize,
-    for_values: usize,
+    limits: Limits,
     /// In the simulator, the number of commands after which it begins no further one.
     simulated: Option<u64>,
     /// The processor time that a long run may take.
     long_time: Option<Duration>,
     thread_clock: Option<ThreadClock>,
     started: Instant,
-    time: TimeLimit,
     /// The commands that were executed, and the answers of the present unit.
     executed: u64,
     answers: Vec<u8>,
@@ -198,19 +194,21 @@ impl Run {
     fn on(stage: Stage, header: Header, long: bool, workers: Workers) -> Run {
         Run {
             level: stage.level(),
-            budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
-            for_values: stage.bytes_for_script_values().unwrap_or(usize::MAX),
+            limits: Limits {
+                long,
+                time: TimeLimit::of(SHORT_TIME, None),
+                budget: stage.bytes_for_clients().unwrap_or(usize::MAX),
+                for_values: stage.bytes_for_script_values().unwrap_or(usize::MAX),
+            },
             stage: Some(Box::new(stage)),
             header,
             admin: None,
             gate: Gate::default(),
             facts: None,
-            long,
             simulated: (workers != Workers::Threads).then_some(1 + (header.seed >> 32) % 8),
             long_time: None,
             thread_clock: None,
             started: Instant::now(),
-            time: TimeLimit::of(SHORT_TIME, None),
             executed: 0,
             answers: Vec::new(),
         }
@@ -279,7 +277,7 @@ impl Run {
 
     fn run_units(&mut self, body: &[u8]) -> Result<Vec<u8>, Needs> {
         self.started = Instant::now();
-        self.time = match (self.simulated, self.long_time) {
+        self.limits.time = match (self.simulated, self.long_time) {
             (Some(_), _) => TimeLimit::of(SIMULATED_TIME, None),
             (None, Some(time)) => TimeLimit::of(time, self.thread_clock),
             (None, None) => TimeLimit::of(SHORT_TIME, None),
@@ -327,7 +325,9 @@ impl Run {
                 {
                     results.push(Outcome::Refused(why));
                 }
-                Some(_) if commands == 0 && !self.long && is_first => return Err(Needs::Worker),
+                Some(_) if commands == 0 && !self.limits.long && is_first => {
+                    return Err(Needs::Worker);
+                }
                 // It is first in the next op.
                 Some(_) if commands == 0 && !is_first => {}
                 Some(Stopped::Error(error)) if commands == 0 => {
@@ -387,15 +387,6 @@ impl Run {
             }
     }
 
-    fn limits(&self) -> Limits {
-        Limits {
-            long: self.long,
-            time: self.time,
-            budget: self.budget,
-            for_values: self.for_values,
-        }
-    }
-
     /// Runs a command, and appends its answer.
     fn run_command(
         &mut self,
@@ -416,7 +407,7 @@ impl Run {
                 error(follow::READ_ONLY)
             }
             Some((_, Place::Primary(AtPrimary::Function))) => {
-                let (limits, is_import) = (self.limits(), unit.is_import(self.level));
+                let (limits, is_import) = (self.limits, unit.is_import(self.level));
                 let stage = self.stage.as_mut().expect("no script runs");
                 self.gate.run(stage, (words, is_import), |stage| {
                     functions::command(stage, words, limits)
@@ -437,13 +428,10 @@ impl Run {
                 if self.admin.is_some()
                     && (words.starts_with(&stamps::MERGE) || words.starts_with(&catalog::ACT)) =>
             {
-                let limits = self.limits();
-                let change = |stage: &mut Stage, gone: &[&[u8]], codes: &[&[u8]]| {
-                    functions::replace(stage, gone, codes, limits)
-                };
+                let limits = self.limits;
                 match words.starts_with(&catalog::ACT) {
-                    true => catalog::act(self.stage(), &words[2..], change)?,
-                    false => stamps::merge(self.stage(), &words[2..], change)?,
+                    true => catalog::act(self.stage(), &words[2..], limits)?,
+                    false => stamps::merge(self.stage(), &words[2..], limits)?,
                 }
             }
             Some((_, Place::Here(Here::Acl | Here::Config))) if self.admin.is_some() => {
@@ -462,10 +450,10 @@ impl Run {
         if self.stage().is_exceeded() || self.answers.len() > MAX_BYTES / 4 + ENOUGH_BYTES {
             return Err(Stopped::Error(self.stage().excess().into()));
         }
-        if self.answers.len() > self.budget / 2 + ENOUGH_BYTES {
+        if self.answers.len() > self.limits.budget / 2 + ENOUGH_BYTES {
             return Err(Stopped::Error(LONG_REPLY.into()));
         }
-        match unit.atomic && self.time.is_over() {
+        match unit.atomic && self.limits.time.is_over() {
             true => Err(Stopped::Error(TOO_LONG.into())),
             false => Ok(()),
         }
@@ -520,7 +508,7 @@ impl Run {
             rules,
             user,
             facts: self.facts.clone(),
-            limits: self.limits(),
+            limits: self.limits,
         })
     }
 
@@ -556,7 +544,7 @@ impl Run {
             rules,
             user,
             facts: self.facts.clone(),
-            limits: self.limits(),
+            limits: self.limits,
         })
     }
 
@@ -607,4 +595,12 @@ mod lua {
 /// An error as the answer to a script.
 pub(crate) fn error(text: &str) -> Vec<u8> {
     Answer::Error(text).append_to(Vec::new())
+}
+
+/// The items as the store encodes them.
+#[must_use]
+pub fn encoded(items: &[Answer<'_>]) -> Vec<u8> {
+    items
+        .iter()
+        .fold(Vec::new(), |bytes, item| item.append_to(bytes))
 }

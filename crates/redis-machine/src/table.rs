@@ -46,6 +46,15 @@ const fn server(
     Command::new(name, arity, Group::Server, since, summary).with(HERE)
 }
 
+const fn admin(
+    name: &'static str,
+    arity: i32,
+    since: &'static str,
+    summary: &'static str,
+) -> Command {
+    server(name, arity, since, summary).with(Flags::ADMIN)
+}
+
 const fn transaction(name: &'static str, since: &'static str, summary: &'static str) -> Command {
     Command::new(name, 1, Group::Transactions, since, summary).with(HERE)
 }
@@ -88,36 +97,32 @@ const COMMANDS: &[(Command, Place)] = &[
                     "6.0.0",
                     "Lists the categories, or the commands of one.",
                 ),
-                server(
+                admin(
                     "deluser",
                     -3,
                     "6.0.0",
                     "Removes users, and closes their connections.",
-                )
-                .with(Flags::ADMIN),
-                server(
+                ),
+                admin(
                     "getuser",
                     3,
                     "6.0.0",
                     "Returns a user's rules and password hashes.",
-                )
-                .with(Flags::ADMIN),
-                server("list", 2, "6.0.0", "Lists the rules of the users.").with(Flags::ADMIN),
-                server(
+                ),
+                admin("list", 2, "6.0.0", "Lists the rules of the users."),
+                admin(
                     "load",
                     2,
                     "6.0.0",
                     "Replaces all users by those of this replica's file.",
-                )
-                .with(Flags::ADMIN),
-                server(
+                ),
+                admin(
                     "setuser",
                     -3,
                     "6.0.0",
                     "Creates a user, or changes its rules.",
-                )
-                .with(Flags::ADMIN),
-                server("users", 2, "6.0.0", "Lists the names of the users.").with(Flags::ADMIN),
+                ),
+                admin("users", 2, "6.0.0", "Lists the names of the users."),
                 server("whoami", 2, "6.0.0", "Returns the connection's user."),
             ]),
     ),
@@ -240,22 +245,19 @@ const COMMANDS: &[(Command, Place)] = &[
         server("config", -2, "2.0.0", "Returns and changes settings.")
             .with(Flags::ADMIN.union(Flags::READS_SETTINGS))
             .with_subcommands(&[
-                server(
+                admin(
                     "get",
                     -3,
                     "2.0.0",
                     "Returns the settings whose names match.",
-                )
-                .with(Flags::ADMIN),
-                server(
+                ),
+                admin(
                     "set",
                     -4,
                     "2.0.0",
                     "Changes the group's settings, or this replica's slow log.",
-                )
-                .with(Flags::ADMIN),
-                server("resetstat", 2, "2.0.0", "Resets this replica's statistics.")
-                    .with(Flags::ADMIN),
+                ),
+                admin("resetstat", 2, "2.0.0", "Resets this replica's statistics."),
             ]),
     ),
     here(
@@ -355,16 +357,15 @@ const COMMANDS: &[(Command, Place)] = &[
             "Reads the latency monitor, which is off.",
         )
         .with_subcommands(&[
-            server(
+            admin(
                 "histogram",
                 -2,
                 "7.0.0",
                 "Returns how long commands took to execute.",
-            )
-            .with(Flags::ADMIN),
-            server("history", 3, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
-            server("latest", 2, "2.8.13", "Returns an empty list.").with(Flags::ADMIN),
-            server("reset", -2, "2.8.13", "Returns 0.").with(Flags::ADMIN),
+            ),
+            admin("history", 3, "2.8.13", "Returns an empty list."),
+            admin("latest", 2, "2.8.13", "Returns an empty list."),
+            admin("reset", -2, "2.8.13", "Returns 0."),
         ]),
     ),
     here(
@@ -375,19 +376,16 @@ const COMMANDS: &[(Command, Place)] = &[
             "4.0.0",
             "Lists the modules, of which there are none.",
         )
-        .with_subcommands(&[
-            server("list", 2, "4.0.0", "Returns an empty list.").with(Flags::ADMIN)
-        ]),
+        .with_subcommands(&[admin("list", 2, "4.0.0", "Returns an empty list.")]),
     ),
     here(
         Here::Monitor,
-        server(
+        admin(
             "monitor",
             1,
             "1.0.0",
             "Shows the commands that arrive at this replica.",
-        )
-        .with(Flags::ADMIN),
+        ),
     ),
     here(
         Here::Multi,
@@ -469,13 +467,12 @@ const COMMANDS: &[(Command, Place)] = &[
     ),
     here(
         Here::ReplConf,
-        server(
+        admin(
             "replconf",
             -1,
             "3.0.0",
             "Accepts the options that come before SYNC.",
-        )
-        .with(Flags::ADMIN),
+        ),
     ),
     here(
         Here::Reset,
@@ -564,9 +561,9 @@ const COMMANDS: &[(Command, Place)] = &[
     here(
         Here::SlowLog,
         server("slowlog", -2, "2.2.12", "Manages this replica's slow log.").with_subcommands(&[
-            server("get", -2, "2.2.12", "Returns the latest slow commands.").with(Flags::ADMIN),
-            server("len", 2, "2.2.12", "Returns the length of the slow log.").with(Flags::ADMIN),
-            server("reset", 2, "2.2.12", "Empties the slow log.").with(Flags::ADMIN),
+            admin("get", -2, "2.2.12", "Returns the latest slow commands."),
+            admin("len", 2, "2.2.12", "Returns the length of the slow log."),
+            admin("reset", 2, "2.2.12", "Empties the slow log."),
         ]),
     ),
     here(

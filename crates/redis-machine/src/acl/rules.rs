@@ -58,11 +58,7 @@ pub(crate) fn hashed(rule: &[u8]) -> Vec<u8> {
         [b'<', password @ ..] => ('!', password),
         _ => return rule.to_vec(),
     };
-    format!(
-        "{sign}{}",
-        super::text::hex(&Sha256::digest(password).into())
-    )
-    .into_bytes()
+    format!("{sign}{}", super::hex(&Sha256::digest(password))).into_bytes()
 }
 
 impl User {

@@ -13,7 +13,7 @@ pub(crate) fn digest_of(line: &str) -> u64 {
     u64::from_le_bytes(hash.as_chunks().0[0])
 }
 
-pub(super) fn hex(hash: &[u8; 32]) -> String {
+pub(crate) fn hex(hash: &[u8]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -53,7 +53,7 @@ impl User {
 
     /// The SHA-256 of each password, in hexadecimal digits.
     pub fn password_hashes(&self) -> impl Iterator<Item = String> {
-        self.passwords.iter().map(hex)
+        self.passwords.iter().map(|hash| hex(hash))
     }
 
     /// Its rules for keys.

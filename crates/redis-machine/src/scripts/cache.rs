@@ -25,12 +25,7 @@ const ORDERS: [&[u8]; 2] = [b"evaluated", b"loaded"];
 /// The digest of a script or another text: SHA-1, in hexadecimal digits.
 #[must_use]
 pub fn digest(text: &[u8]) -> String {
-    let digits = Sha1::digest(text)
-        .into_iter()
-        .flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
+    crate::acl::hex(&Sha1::digest(text))
 }
 
 pub(super) fn integer(stage: &mut Stage, words: &[&[u8]]) -> i64 {

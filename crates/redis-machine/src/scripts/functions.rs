@@ -10,6 +10,7 @@ use electrode_store::commands::matches;
 use electrode_store::rdb::libraries::{self, KEY as CODES};
 
 use super::cache::{SCRIPT_BYTES, bulk, digest, integer};
+use super::encoded;
 use super::{Limits, Stopped, code_bytes, error, header, lua};
 use crate::settings::stamps;
 
@@ -265,7 +266,7 @@ fn load(
 
 /// Removes some libraries, and then loads others in place of those of their names. The inner error says why
 /// it has loaded none.
-pub(super) fn replace(
+pub(crate) fn replace(
     stage: &mut Stage,
     gone: &[&[u8]],
     codes: &[&[u8]],
@@ -307,12 +308,6 @@ fn add(stage: &mut Stage, name: &str, code: &[u8], functions: &[Function]) {
         let (key, record) = (function.key(), function.encode());
         stage.call_internal(&[b"hset", FUNCTIONS, key.as_bytes(), record.as_bytes()]);
     }
-}
-
-fn encoded(items: &[Answer<'_>]) -> Vec<u8> {
-    items
-        .iter()
-        .fold(Vec::new(), |bytes, item| item.append_to(bytes))
 }
 
 fn count(length: usize) -> u32 {

@@ -156,10 +156,10 @@ fn sandbox(limits: Limits) -> mlua::Result<(Lua, Function)> {
     lua.set_memory_limit(memory(limits))?;
     let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS);
     lua.set_hook(triggers, |_, _| {
-        Deadline.check().map(|()| VmState::Continue)
+        Deadline::check().map(|()| VmState::Continue)
     })?;
     lua.globals().set("redis", library(&lua)?)?;
-    let run = protect(&lua, Deadline)?;
+    let run = protect(&lua)?;
     Ok((lua, run))
 }
 
@@ -238,7 +238,7 @@ impl Interpreter {
 pub(super) fn declared(code: &[u8], limits: Limits) -> Result<Vec<Declared>, Refusal> {
     Deadline::start(limits);
     // A payload may have many libraries that are each too short for the hook.
-    let loaded = Deadline.check().and_then(|()| sandbox(limits));
+    let loaded = Deadline::check().and_then(|()| sandbox(limits));
     let loaded = loaded.and_then(|(lua, run)| register::load(&lua, &run, code));
     if let Some(stopped) = limit_reached(loaded.as_ref().err()) {
         return Err(Refusal::Stopped(stopped));
@@ -340,7 +340,7 @@ fn library(lua: &Lua) -> mlua::Result<Table> {
 
 /// Takes away what reaches beyond the script, and replaces what could make it endless. Returns a
 /// function that runs a script, and returns success and the result or the error.
-fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
+fn protect(lua: &Lua) -> mlua::Result<Function> {
     let globals = lua.globals();
     for name in [
         "dofile",
@@ -360,8 +360,8 @@ fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
         })
     };
     globals.set("loadstring", lua.create_function(load)?)?;
-    strings::replace(lua, &globals.get("string")?, deadline)?;
-    let caught = move |lua: &Lua, thrown: Value| {
+    strings::replace(lua, &globals.get("string")?)?;
+    let caught = |lua: &Lua, thrown: Value| {
         let is_memory = match &thrown {
             Value::Error(failure) => lacks_memory(failure),
             Value::String(text) => text.as_bytes() == NO_MEMORY.as_bytes(),
@@ -370,7 +370,7 @@ fn protect(lua: &Lua, deadline: Deadline) -> mlua::Result<Function> {
         if is_memory {
             limits::leave_event_loop();
         }
-        deadline.check()?;
+        Deadline::check()?;
         let failure = match thrown {
             Value::Error(failure) => failure,
             // A function that `pcall` calls itself has no line in the script.

@@ -101,13 +101,10 @@ impl Report<'_> {
             .changed
             .iter()
             .flat_map(|(name, value)| [*name, *value]);
-        let words = ["config", "report"]
+        let words = ["report"]
             .into_iter()
             .chain(start.iter().map(String::as_str));
-        let words: Vec<&[u8]> = words.chain(changed).map(str::as_bytes).collect();
-        let mut commands = Commands::default();
-        commands.push(&words);
-        commands
+        super::ports::config(&words.chain(changed).collect::<Vec<_>>())
     }
 }
 

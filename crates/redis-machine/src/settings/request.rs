@@ -53,12 +53,9 @@ pub(super) fn ok() -> Reply {
 /// An array of strings.
 pub(super) fn array(strings: &[String]) -> Reply {
     let count = u32::try_from(strings.len()).expect("an op has fewer words");
-    let items = strings.iter().map(|it| Answer::Bulk(it.as_bytes()));
-    Ok(
-        items.fold(Answer::Array(count).append_to(Vec::new()), |bytes, item| {
-            item.append_to(bytes)
-        }),
-    )
+    let mut items = vec![Answer::Array(count)];
+    items.extend(strings.iter().map(|text| Answer::Bulk(text.as_bytes())));
+    Ok(crate::scripts::encoded(&items))
 }
 
 /// Runs CONFIG or ACL, and returns the items of the answer.

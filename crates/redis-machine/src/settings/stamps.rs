@@ -20,7 +20,7 @@ use super::shared::{
 };
 use super::users;
 use crate::acl::{DEFAULT_USER, Users};
-use crate::scripts::Stopped;
+use crate::scripts::{Limits, Stopped, error, functions};
 
 /// The hash with each item's stamp, in the internal database. An item that no command has changed has none.
 pub(super) const STAMPS: &[u8] = b"stamps";
@@ -137,20 +137,16 @@ pub(super) fn export(store: &Kv, known: &BTreeSet<u64>) -> Result<Vec<u8>, &'sta
     Ok(put(&items, Vec::new()))
 }
 
-/// Removes some libraries, and loads others.
-pub(crate) type Changed = Result<Result<(), String>, Stopped>;
-
 /// Runs [`MERGE`], and returns its answer. After an error the other kinds of items are merged all the same.
 pub(crate) fn merge(
     stage: &mut Stage,
     words: &[&[u8]],
-    change: impl Fn(&mut Stage, &[&[u8]], &[&[u8]]) -> Changed,
+    limits: Limits,
 ) -> Result<Vec<u8>, Stopped> {
-    let error = |text: &str| Ok(Answer::Error(text).append_to(Vec::new()));
     let (store, now) = (stage.snapshot(), stage.now());
     let given = words.get(1).and_then(|bytes| take::<Items<'_>>(bytes));
     let Some((mut new, _)) = given.filter(|it| it.0.keys().all(|name| !name.is_empty())) else {
-        return error("ERR the items are malformed");
+        return Ok(error("ERR the items are malformed"));
     };
     let (own, replaces) = (items(&store), words[0] == REPLACE);
     // A late op of an earlier primary must not undo changes.
@@ -162,7 +158,7 @@ pub(crate) fn merge(
         || Head::of(&store).is_some()
         || replaces && !may_replace
     {
-        return error("TRYAGAIN the group can't take them now");
+        return Ok(error("TRYAGAIN the group can't take them now"));
     }
     if replaces {
         if new != own {
@@ -183,10 +179,10 @@ pub(crate) fn merge(
     let errors = [
         take_users(&mut State(stage), &of(USER)),
         take_settings(&mut State(stage), &of(SETTING)),
-        take_libraries(stage, &of(LIBRARY), &change)?,
+        take_libraries(stage, &of(LIBRARY), limits)?,
     ];
     match errors.into_iter().find_map(Result::err) {
-        Some(text) => error(&text),
+        Some(text) => Ok(error(&text)),
         None => Ok(Answer::Status("OK").append_to(Vec::new())),
     }
 }
@@ -229,8 +225,8 @@ fn take_settings(state: &mut State<'_>, items: &Taken<'_, '_>) -> Result<(), Str
 fn take_libraries(
     stage: &mut Stage,
     items: &Taken<'_, '_>,
-    change: &impl Fn(&mut Stage, &[&[u8]], &[&[u8]]) -> Changed,
-) -> Changed {
+    limits: Limits,
+) -> Result<Result<(), String>, Stopped> {
     if items.is_empty() {
         return Ok(Ok(()));
     }
@@ -238,7 +234,7 @@ fn take_libraries(
         .map(|it| &it.0[1..])
         .collect();
     let codes: Vec<_> = items.iter().filter_map(|(_, (_, code))| *code).collect();
-    let mut done = change(stage, &gone, &codes)?;
+    let mut done = functions::replace(stage, &gone, &codes, limits)?;
     if done.is_ok() {
         items
             .iter()
@@ -246,7 +242,7 @@ fn take_libraries(
     } else if items.len() > 1 {
         done = Ok(());
         for item in items {
-            done = take_libraries(stage, &[*item], change)?.and(done);
+            done = take_libraries(stage, &[*item], limits)?.and(done);
         }
     }
     Ok(done)

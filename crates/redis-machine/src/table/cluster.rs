@@ -2,7 +2,7 @@
 
 use electrode_store::command::{Command, Flags};
 
-use super::{connection, server};
+use super::{admin, connection, server};
 
 pub(super) const ASKING: Command = connection(
     "asking",
@@ -11,15 +11,6 @@ pub(super) const ASKING: Command = connection(
     "Does nothing: a cluster never replies ASK.",
 )
 .with(Flags::FAST);
-
-const fn admin(
-    name: &'static str,
-    arity: i32,
-    since: &'static str,
-    summary: &'static str,
-) -> Command {
-    server(name, arity, since, summary).with(Flags::ADMIN)
-}
 
 pub(super) const CLUSTER: Command = server(
     "cluster",

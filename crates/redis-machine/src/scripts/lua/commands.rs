@@ -15,6 +15,7 @@ use super::values::Protocol;
 use super::{reply, values};
 use crate::acl::User;
 use crate::clock::time;
+use crate::scripts::encoded;
 use crate::scripts::facts::Facts;
 use crate::table::{self, Here, Place};
 
@@ -48,7 +49,7 @@ pub(super) fn with_running<R>(work: impl FnOnce(&mut Running) -> R) -> R {
 
 /// `redis.call`, which `raises` a command's error, and `redis.pcall`.
 pub(super) fn call(lua: &Lua, words: &Variadic<Value>, raises: bool) -> mlua::Result<Value> {
-    Deadline.check()?;
+    Deadline::check()?;
     let (answer, protocol) = with_running(|running| {
         let answer = with_words(words, |words| running.call(words));
         if running.stage.is_exceeded() || running.lacks_facts || running.is_paused {
@@ -135,11 +136,7 @@ impl Running {
         }
         let db = self.stage.db();
         self.stage.stopwatch.show_in_script(db, words);
-        let items = |items: &[Answer<'_>]| {
-            items
-                .iter()
-                .fold(Vec::new(), |bytes, item| item.append_to(bytes))
-        };
+
         Ok(match (place, words) {
             (Place::Store, _) if !command.flags.contains(Flags::NOSCRIPT) => {
                 let (start, answer) = (std::time::Instant::now(), self.stage.call_owned(words));
@@ -150,9 +147,9 @@ impl Running {
             }
             (Place::Here(Here::Select), [_, db]) => self.stage.call(&[b"select", db]).to_vec(),
             // The script's writes haven't been replicated yet.
-            (Place::Here(Here::Wait), _) => items(&[Answer::Integer(0)]),
+            (Place::Here(Here::Wait), _) => encoded(&[Answer::Integer(0)]),
             (Place::Here(Here::WaitAof), _) => {
-                items(&[Answer::Array(2), Answer::Integer(0), Answer::Integer(0)])
+                encoded(&[Answer::Array(2), Answer::Integer(0), Answer::Integer(0)])
             }
             (Place::Here(Here::Info), [_, asked @ ..]) => self.facts()?.info(asked),
             (Place::Here(Here::PubSub), [_, sub, rest @ ..]) => {
@@ -162,13 +159,13 @@ impl Running {
             (Place::Here(Here::Cluster), [_, sub, key])
                 if sub.eq_ignore_ascii_case(b"keyslot") && self.stage.is_in_cluster() =>
             {
-                items(&[Answer::Integer(slot_of(key).into())])
+                encoded(&[Answer::Integer(slot_of(key).into())])
             }
-            (Place::Here(Here::Ping), [_]) => items(&[Answer::Status("PONG")]),
-            (Place::Here(Here::Ping | Here::Echo), [_, text]) => items(&[Answer::Bulk(text)]),
+            (Place::Here(Here::Ping), [_]) => encoded(&[Answer::Status("PONG")]),
+            (Place::Here(Here::Ping | Here::Echo), [_, text]) => encoded(&[Answer::Bulk(text)]),
             (Place::Here(Here::Time), _) => {
                 let [seconds, micros] = time();
-                items(&[
+                encoded(&[
                     Answer::Array(2),
                     Answer::Bulk(seconds.as_bytes()),
                     Answer::Bulk(micros.as_bytes()),

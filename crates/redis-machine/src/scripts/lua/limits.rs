@@ -42,7 +42,6 @@ pub(super) fn longest_string() -> usize {
 }
 
 /// The end of the running script's time.
-#[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline;
 
 impl Deadline {
@@ -63,11 +62,7 @@ impl Deadline {
         LIMITS.get().0.is_none()
     }
 
-    #[expect(
-        clippy::unused_self,
-        reason = "functions that take long name it as a parameter"
-    )]
-    pub(super) fn check(self) -> mlua::Result<()> {
+    pub(super) fn check() -> mlua::Result<()> {
         has_stack()?;
         if let (Some(mut time), long) = LIMITS.get()
             && !time.is_over()

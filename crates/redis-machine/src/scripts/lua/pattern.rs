@@ -30,7 +30,6 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     pub(super) captures: Vec<Capture>,
     steps: usize,
-    deadline: Deadline,
 }
 
 /// Whether a byte is in the class that `%` and this letter name. Any other byte stands for itself.
@@ -99,13 +98,12 @@ fn first_item(pattern: &[u8]) -> mlua::Result<(&[u8], &[u8])> {
 
 impl<'a> Matcher<'a> {
     /// As in Lua 5.1, the pattern ends at its first zero byte.
-    pub(super) fn new(text: &'a [u8], pattern: &'a [u8], deadline: Deadline) -> Matcher<'a> {
+    pub(super) fn new(text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
         Matcher {
             text,
             pattern: pattern.split(|byte| *byte == 0).next().unwrap_or_default(),
             captures: Vec::new(),
             steps: 0,
-            deadline,
         }
     }
 
@@ -122,7 +120,7 @@ impl<'a> Matcher<'a> {
             return Ok(());
         }
         self.steps = 0;
-        self.deadline.check()
+        Deadline::check()
     }
 
     fn accepts_at(&mut self, item: &[u8], at: usize) -> mlua::Result<bool> {

@@ -12,20 +12,16 @@ use super::{NO_MEMORY, fail};
 /// A pattern without these is plain text.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
-pub(super) fn replace(lua: &Lua, string: &Table, deadline: Deadline) -> mlua::Result<()> {
+pub(super) fn replace(lua: &Lua, string: &Table) -> mlua::Result<()> {
     string.set("dump", Value::Nil)?;
     for (name, positions) in [("find", true), ("match", false)] {
-        let search = move |lua: &Lua, arguments| search(lua, arguments, positions, deadline);
+        let search = move |lua: &Lua, arguments| search(lua, arguments, positions);
         string.set(name, lua.create_function(search)?)?;
     }
-    let gmatch =
-        lua.create_function(move |lua, (text, pattern)| gmatch(lua, text, pattern, deadline))?;
+    let gmatch = lua.create_function(gmatch)?;
     string.set("gmatch", &gmatch)?;
     string.set("gfind", gmatch)?;
-    string.set(
-        "gsub",
-        lua.create_function(move |lua, arguments| gsub(lua, arguments, deadline))?,
-    )?;
+    string.set("gsub", lua.create_function(gsub)?)?;
     let repeat = |lua: &Lua, (text, count): (LuaString, f64)| {
         let text = text.as_bytes();
         let count = if text.is_empty() { 0 } else { count as usize };
@@ -76,7 +72,6 @@ fn search(
     lua: &Lua,
     (text, pattern, from, plain): (LuaString, LuaString, Option<f64>, bool),
     positions: bool,
-    deadline: Deadline,
 ) -> mlua::Result<MultiValue> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let from = match from.unwrap_or(1.0).trunc() {
@@ -90,7 +85,7 @@ fn search(
     } else {
         anchor(&pattern)
     };
-    let mut matcher = Matcher::new(&text, rest, deadline);
+    let mut matcher = Matcher::new(&text, rest);
     for start in from..=if anchored { from } else { text.len() } {
         let end = if plain {
             matcher.spend(1 + pattern.len() / 64)?;
@@ -113,16 +108,11 @@ fn search(
     Ok(MultiValue::from_iter([Value::Nil]))
 }
 
-fn gmatch(
-    lua: &Lua,
-    text: LuaString,
-    pattern: LuaString,
-    deadline: Deadline,
-) -> mlua::Result<Function> {
+fn gmatch(lua: &Lua, (text, pattern): (LuaString, LuaString)) -> mlua::Result<Function> {
     let from = Cell::new(0);
     let next = lua.create_function(move |lua, (text, pattern): (LuaString, LuaString)| {
         let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        let mut matcher = Matcher::new(&text, &pattern, deadline);
+        let mut matcher = Matcher::new(&text, &pattern);
         for start in from.get()..=text.len() {
             if let Some(end) = matcher.match_at(start)? {
                 from.set(end.max(start + 1));
@@ -138,7 +128,6 @@ fn gmatch(
 fn gsub(
     lua: &Lua,
     (text, pattern, with, most): (LuaString, LuaString, Value, Option<f64>),
-    deadline: Deadline,
 ) -> mlua::Result<(LuaString, usize)> {
     let template = lua.coerce_string(with.clone())?;
     if template.is_none() && !with.is_table() && !with.is_function() {
@@ -146,7 +135,7 @@ fn gsub(
     }
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
     let (anchored, pattern) = anchor(&pattern);
-    let mut matcher = Matcher::new(&text, pattern, deadline);
+    let mut matcher = Matcher::new(&text, pattern);
     let (mut out, mut at, mut count) = (Vec::new(), 0, 0);
     while count < most.map_or(usize::MAX, |most| most as usize) {
         let end = matcher.match_at(at)?;
@@ -162,7 +151,7 @@ fn gsub(
                     &mut out,
                 )?,
                 None => {
-                    deadline.check()?;
+                    Deadline::check()?;
                     let found = captures(lua, &text, &matcher, Some(at..end))?;
                     match look_up(lua, &with, found)? {
                         Some(replacement) => out.extend(&*replacement.as_bytes()),

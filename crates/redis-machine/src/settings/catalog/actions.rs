@@ -9,9 +9,8 @@ use electrode_store::{Kv, Stage, level};
 use serde::{Deserialize, Serialize};
 
 use super::{FROZEN, HEAD, HOLDER, Head, MIGRATION, PHASE, READY, Term, Version, copy};
-use crate::scripts::Stopped;
+use crate::scripts::{Limits, Stopped};
 use crate::settings::request::{State, ok};
-use crate::settings::stamps::Changed;
 use crate::settings::{SHARDS, users};
 
 /// The first words of such a request.
@@ -113,11 +112,7 @@ fn keeps_slots(cluster: &Cluster) -> bool {
 }
 
 /// Runs the words after [`ACT`]. `load` removes some libraries, and loads others. An error undoes all writes.
-pub(crate) fn act(
-    stage: &mut Stage,
-    words: &[&[u8]],
-    load: impl Fn(&mut Stage, &[&[u8]], &[&[u8]]) -> Changed,
-) -> Result<Vec<u8>, Stopped> {
+pub(crate) fn act(stage: &mut Stage, words: &[&[u8]], limits: Limits) -> Result<Vec<u8>, Stopped> {
     let outdated = || Stopped::Error("TRYAGAIN the group has changed meanwhile".into());
     let (store, now) = (stage.snapshot(), stage.now());
     let ((expected, action), _): ((Expected, Action), _) =
@@ -165,7 +160,7 @@ pub(crate) fn act(
             let (copy, _) = copy
                 .filter(|(copy, _)| copy.head.version.includes(version))
                 .ok_or_else(outdated)?;
-            copy.install(state, (&store, cluster), load)?;
+            copy.install(state, (&store, cluster), limits)?;
         }
         (Action::TakeOver, Some(head)) if keeps_slots(cluster) => {
             new_term(cluster, head.version, now).store(state, cluster)

@@ -2,23 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use electrode_store::Kv;
 use electrode_store::cluster::{Cluster, Standing};
 use electrode_store::pipeline::put;
 use electrode_store::rdb::libraries::KEY as CODES;
 use electrode_store::settings::{KEY, USERS};
 use electrode_store::users::LINES;
-use electrode_store::{Kv, Stage};
 use serde::{Deserialize, Serialize};
 
 use super::{ACT, Action, Expected, Head, LIMITS, MIGRATION, Version, shared_limit};
 use crate::acl::{DEFAULT_USER, Users};
-use crate::scripts::Stopped;
+use crate::scripts::{Limits, Stopped, functions};
 use crate::settings::report::is_protected;
 use crate::settings::request::{State, last_given};
 use crate::settings::shared::{
     Download, LIBRARY, OPEN, UNKNOWN_USERS, USER, has_known_users, hash, named,
 };
-use crate::settings::stamps::Changed;
 use crate::settings::{DEFAULT_EVENTS, EVENTS, SETTINGS, SHARDS, USERS_FILE, users};
 
 /// The first byte of a request for the catalog, and of its reply. No op of the store starts so.
@@ -126,7 +125,7 @@ impl Export<'_> {
         &self,
         state: &mut State<'_>,
         (store, cluster): (&Kv, &Cluster),
-        load: impl Fn(&mut Stage, &[&[u8]], &[&[u8]]) -> Changed,
+        limits: Limits,
     ) -> Result<(), Stopped> {
         self.install_fields(state, cluster);
         if self.has_users {
@@ -142,7 +141,7 @@ impl Export<'_> {
         let codes: Vec<_> = self.changed(LIBRARY).map(|(_, code)| code).collect();
         // An importer sends the libraries to each shard itself.
         if !store.is_following() && removed.len() + codes.len() > 0 {
-            load(state.0, &removed, &codes)?.map_err(Stopped::Error)?;
+            functions::replace(state.0, &removed, &codes, limits)?.map_err(Stopped::Error)?;
         }
         self.head.store(state, cluster);
         Ok(())
