@@ -18,7 +18,7 @@ const MAIL_BYTES: usize = 32 << 20;
 const SECOND: u64 = 1_000_000_000;
 
 /// All clients of a replica, by their numbers. Indexing panics for a client that has gone.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Clients {
     all: ById<Box<Client>>,
     /// For messages, and for the names that clients listen to.
@@ -157,12 +157,8 @@ impl Message {
 impl Clients {
     pub(crate) fn new(room: Arc<Room>) -> Clients {
         Clients {
-            all: ById::default(),
             room,
-            last_text: None,
-            woken: Vec::new(),
-            blocked: 0,
-            listening: 0,
+            ..Clients::default()
         }
     }
 

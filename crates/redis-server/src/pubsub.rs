@@ -38,7 +38,7 @@ const UNSENT_MISSES: usize = 16 << 10;
 const MISSED_KEY_BYTES: usize = 1 << 10;
 
 /// All clients of a replica, and what they and those of other replicas wait for.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Hub {
     pub(crate) clients: Clients,
     pub(crate) channels: Channels,
@@ -64,17 +64,12 @@ impl Hub {
     pub(crate) fn new(server: u64, master_name: &str, clients: Clients) -> Hub {
         Hub {
             clients,
-            channels: Channels::default(),
-            sentinel_channels: Channels::default(),
-            has_lost_peer: false,
-            waiters: Waiters::default(),
-            tracking: Tracking::default(),
+
             peers: Peers::new(server),
-            listing: listing::Listing::default(),
-            departed: departed::Departed::default(),
-            pending: BTreeMap::new(),
+
             notify: DEFAULT_EVENTS.into(),
             master_names: vec![master_name.into()],
+            ..Hub::default()
         }
     }
 

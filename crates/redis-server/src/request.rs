@@ -260,9 +260,7 @@ impl Request {
             )) => only_reads,
             found => found.is_some_and(|(command, _)| command.flags.contains(Flags::READONLY)),
         };
-        let (mut list, mut words) = (self.commands.list(), Words::new());
-        is_plain
-            && std::iter::from_fn(|| list.next_into(&mut words).then(|| words[0])).all(only_reads)
+        is_plain && self.names().all(only_reads)
     }
 
     /// Makes it go through the log, also if it only reads.
@@ -357,25 +355,24 @@ impl Request {
 
     /// For each command, whether it may grow the store. Blocking commands don't count: they move an element.
     pub(crate) fn growth(&self) -> impl Iterator<Item = bool> {
+        let grows = |command: &Command| {
+            command.flags & (Flags::DENYOOM | Flags::BLOCKING) == Flags::DENYOOM
+        };
+        self.names().map(move |name| find(name).is_some_and(grows))
+    }
+
+    /// The names of the commands, without those that are postponed.
+    fn names(&self) -> impl Iterator<Item = &[u8]> {
         let (mut list, mut words) = (self.commands.list(), Words::new());
-        std::iter::from_fn(move || {
-            list.next_into(&mut words).then(|| {
-                find(words[0]).is_some_and(|command| {
-                    command.flags & (Flags::DENYOOM | Flags::BLOCKING) == Flags::DENYOOM
-                })
-            })
-        })
+        std::iter::from_fn(move || list.next_into(&mut words).then(|| words[0]))
     }
 
     /// The number of commands before the first that may write.
     fn leading_reads(&self) -> usize {
-        let (mut list, mut words, mut count) = (self.commands.list(), Words::new(), 0);
-        while list.next_into(&mut words)
-            && find(words[0]).is_some_and(|it| it.flags.contains(Flags::READONLY))
-        {
-            count += 1;
-        }
-        count
+        let commands = self.names().map_while(find);
+        commands
+            .take_while(|command| command.flags.contains(Flags::READONLY))
+            .count()
     }
 
     /// Makes it empty, but keeps its buffer.

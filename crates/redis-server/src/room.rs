@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 pub(crate) use claim::{Claim, Rank, Shortage};
 
 /// A budget of bytes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Room {
     capacity: AtomicUsize,
     used: AtomicUsize,
@@ -33,9 +33,7 @@ impl Room {
     pub fn new(bytes: usize) -> Arc<Room> {
         Arc::new(Room {
             capacity: AtomicUsize::new(bytes),
-            used: AtomicUsize::new(0),
-            is_awaited: AtomicBool::new(false),
-            is_overdrawn: AtomicBool::new(false),
+            ..Room::default()
         })
     }
 
@@ -105,11 +103,3 @@ impl Drop for Lease {
         self.room.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
-
-impl PartialEq for Lease {
-    fn eq(&self, _: &Lease) -> bool {
-        true
-    }
-}
-
-impl Eq for Lease {}

@@ -144,7 +144,6 @@ pub(crate) struct Service {
     pub(crate) machine: Machine,
     /// The users in effect: the group's, or else those of this replica's file.
     pub(crate) users: Users,
-    sentinel_users: Users,
     pub(crate) topology: Topology,
     /// The cluster in the configuration, as it was last read.
     pub(crate) plan: Option<Plan>,
@@ -198,7 +197,7 @@ impl Service {
         crate::cluster::Plan::give(settings.cluster.as_ref(), &machine);
         Service {
             users: settings.users.clone(),
-            sentinel_users: settings.sentinel_users.clone(),
+
             topology: Topology::default(),
             plan: settings.cluster.clone(),
             is_in_cluster: settings.cluster.is_some(),
@@ -213,7 +212,7 @@ impl Service {
             room: Room::new(INPUT_BYTES),
             unread: Room::new(usize::MAX),
             blocked: Room::new(usize::MAX),
-            statistics: Statistics::default(),
+            statistics: Statistics::new(),
             requests: RequestPool::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
             op_size: OpSize::default(),
@@ -276,7 +275,7 @@ impl Service {
     /// The users of this client's port.
     pub(crate) fn users_of(&self, client: &Identity) -> &Users {
         match client.is_sentinel {
-            true => &self.sentinel_users,
+            true => &self.settings.sentinel_users,
             false => &self.users,
         }
     }

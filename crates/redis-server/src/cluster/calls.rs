@@ -1,6 +1,6 @@
 //! Requests to this group and to others, and their replies.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -32,18 +32,13 @@ pub struct Outgoing {
     pub timeout: u64,
 }
 
-type Mailbox = Cell<Option<Result<Vec<u8>, String>>>;
+type Mailbox = RefCell<Option<Result<Vec<u8>, String>>>;
 
 /// A request under way. Dropping it abandons the reply.
+#[derive(Debug)]
 pub(crate) struct Ticket {
     mailbox: Rc<Mailbox>,
     deadline: Time,
-}
-
-impl std::fmt::Debug for Ticket {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Ticket")
-    }
 }
 
 impl Ticket {
@@ -69,7 +64,7 @@ impl Ticket {
 }
 
 /// A primary's requests.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Calls {
     /// Those that have to be sent.
     pub outgoing: Vec<Outgoing>,
@@ -86,11 +81,8 @@ impl Calls {
     #[must_use]
     pub fn new(entropy: u64) -> Calls {
         Calls {
-            outgoing: Vec::new(),
-            addresses: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            has_news: false,
             random: SplitMix64(entropy),
+            ..Calls::default()
         }
     }
 
@@ -139,7 +131,7 @@ impl Calls {
     /// Takes the result of a request, or why there is none.
     pub fn on_result(&mut self, token: u64, result: Result<Vec<u8>, String>) {
         if let Some(mailbox) = self.waiting.remove(&token).and_then(|it| it.upgrade()) {
-            mailbox.set(Some(result));
+            mailbox.replace(Some(result));
             self.has_news = true;
         }
     }

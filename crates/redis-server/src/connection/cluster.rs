@@ -67,13 +67,12 @@ fn line(listed: &Listed, all: &[Listed], cluster: Option<&Cluster>) -> String {
 }
 
 impl Connection {
-    pub(super) fn cluster(&mut self, service: &Service, sub: &str, words: &[&[u8]]) {
-        if let Err(error) = self.try_cluster(service, sub, words) {
-            self.say(&Answer::Error(&error));
-        }
-    }
-
-    fn try_cluster(&mut self, service: &Service, sub: &str, words: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn cluster(
+        &mut self,
+        service: &Service,
+        sub: &str,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let store = service.machine.store();
         let cluster = store.cluster().filter(|it| it.is_member());
         match sub {

@@ -4,6 +4,7 @@ use electrode_store::answer::Answer;
 use electrode_store::commands::{integer, matches};
 
 use super::Connection;
+use super::cluster::text;
 use crate::service::Service;
 
 impl Connection {
@@ -19,15 +20,8 @@ impl Connection {
                 let patterns: Vec<_> = words.iter().map(|word| word.to_ascii_lowercase()).collect();
                 let mut found = service.configuration();
                 found.retain(|(name, _)| patterns.iter().any(|it| matches(it, name.as_bytes())));
-                self.say(&Answer::Map(
-                    u32::try_from(found.len()).expect("there are few"),
-                ));
-                for (name, value) in found {
-                    self.say_all([
-                        Answer::Bulk(name.as_bytes()),
-                        Answer::Bulk(value.as_bytes()),
-                    ]);
-                }
+                let fields = found.iter().map(|(name, value)| (*name, text(value)));
+                self.say_map(&fields.collect::<Vec<_>>());
             }
         }
     }

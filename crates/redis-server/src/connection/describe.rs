@@ -5,6 +5,7 @@ use electrode_store::command::{Access, Command, Flags, Group, Keys};
 use electrode_store::commands::matches;
 
 use super::Connection;
+use super::cluster::text;
 use crate::service::Service;
 use electrode_redis_machine::acl::category as category_of;
 use electrode_redis_machine::table::syntax::{self, Argument};
@@ -175,7 +176,7 @@ impl Connection {
                 None,
             ));
         }
-        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+
         self.say(&Answer::Set(count(all.iter())));
         for (access, places) in all {
             self.say_all([Answer::Map(3), text("flags")]);
@@ -218,7 +219,7 @@ impl Connection {
         if arguments.is_empty() {
             return;
         }
-        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
+
         self.say_all([text("arguments"), Answer::Array(count(arguments.iter()))]);
         for argument in arguments {
             let flags = [
@@ -252,7 +253,6 @@ impl Connection {
 
     /// A command's name and what COMMAND DOCS says about it.
     fn docs(&mut self, command: &Command, name: &str) {
-        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
         let (subs, arguments) = (command.subcommands, syntax::of(name));
         self.say_all([
             Answer::Bulk(name.as_bytes()),

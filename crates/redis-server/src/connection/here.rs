@@ -111,7 +111,9 @@ impl Connection {
     ) {
         service.statistics.begin_own(command);
         self.run_as(service, command, |connection, service| {
-            connection.answer_here(service, command, words)
+            if let Err(error) = connection.answer_here(service, command, words) {
+                connection.say(&Answer::Error(&error));
+            }
         });
         // The other words may be passwords.
         let public = match handler_of(command) {
@@ -139,7 +141,12 @@ impl Connection {
         }
     }
 
-    fn answer_here(&mut self, service: &mut Service, command: &'static Command, words: &[&[u8]]) {
+    fn answer_here(
+        &mut self,
+        service: &mut Service,
+        command: &'static Command,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let sub = subcommand(command, words)
             .ok()
             .flatten()
@@ -147,15 +154,15 @@ impl Connection {
         match handler_of(command) {
             Here::Acl => self.acl(service, sub.unwrap_or_default(), words),
             Here::Asking => self.say(&Answer::Status("OK")),
-            Here::Auth => self.auth(service, words),
+            Here::Auth => self.auth(service, words)?,
             Here::Client => self.client(service, sub.unwrap_or_default(), words),
-            Here::Cluster => self.cluster(service, sub.unwrap_or_default(), words),
+            Here::Cluster => self.cluster(service, sub.unwrap_or_default(), words)?,
             Here::Command => self.command(service, sub, words),
             Here::Config => self.config(service, sub.unwrap_or_default(), &words[2..]),
             Here::Discard => self.discard(service),
             Here::Echo => self.say(&Answer::Bulk(words[1])),
             Here::Exec => self.exec(service),
-            Here::Hello => self.hello(service, words),
+            Here::Hello => self.hello(service, words)?,
             Here::Info => {
                 let text = service.info(&self.client, &words[1..]);
                 self.say(&Answer::Verbatim(&text));
@@ -200,14 +207,15 @@ impl Connection {
                 self.say(&Answer::Status("OK"));
             }
             // Each write was on so many backups before it was answered.
-            Here::Wait => self.say(&match wait_arguments(words) {
-                Ok(_) => Answer::Integer(service.backups()),
-                Err(error) => Answer::Error(error),
-            }),
+            Here::Wait => {
+                wait_arguments(words)?;
+                self.say(&Answer::Integer(service.backups()));
+            }
             Here::WaitAof => self.wait_for_disks(service, words),
             Here::Watch => self.watch(service, words),
             Here::Sync => unreachable!("it is refused in a transaction"),
         }
+        Ok(())
     }
 
     /// In disk mode each write was on a majority's disks before it was answered. One counts as local. With adaptive durability

@@ -6,6 +6,7 @@ use electrode_store::answer::Answer;
 use electrode_store::command::{Command, Flags};
 
 use super::Connection;
+use super::cluster::text;
 use crate::protocol::encode::Protocol;
 use crate::service::{Role, Service};
 use electrode_redis_machine::REDIS_VERSION;
@@ -53,37 +54,34 @@ impl Connection {
         service.hub.clients[self.client.id].details.protocol = protocol;
     }
 
-    pub(super) fn auth(&mut self, service: &mut Service, words: &[&[u8]]) {
+    pub(super) fn auth(&mut self, service: &mut Service, words: &[&[u8]]) -> Result<(), String> {
         let (name, password) = match *words {
             [_, password] if service.users_of(&self.client).default_has_password() => {
                 (DEFAULT_USER.as_bytes(), password)
             }
             [_, _] => {
-                return self.say(&Answer::Error(
+                return Err(
                     "ERR AUTH <password> called without any password configured for the default \
-                     user. Are you sure your configuration is correct?",
-                ));
+                     user. Are you sure your configuration is correct?"
+                        .into(),
+                );
             }
             [_, name, password] => (name, password),
-            _ => return self.say(&Answer::Error("ERR syntax error")),
+            _ => return Err("ERR syntax error".into()),
         };
         let user = service.users_of(&self.client).authenticate(name, password);
-        match user {
-            Some(user) => {
-                self.become_user(service, Some(user));
-                self.say(&Answer::Status("OK"));
-            }
-            None => self.say(&Answer::Error(WRONG_PASSWORD)),
-        }
+        self.become_user(service, Some(user.ok_or(WRONG_PASSWORD)?));
+        self.say(&Answer::Status("OK"));
+        Ok(())
     }
 
     /// `HELLO [VERSION [AUTH USER PASSWORD] [SETNAME NAME]]`. Nothing changes if a part is wrong.
-    pub(super) fn hello(&mut self, service: &mut Service, words: &[&[u8]]) {
+    pub(super) fn hello(&mut self, service: &mut Service, words: &[&[u8]]) -> Result<(), String> {
         let protocol = match words.get(1).copied() {
             None => self.protocol,
             Some(b"2") => Protocol::Two,
             Some(b"3") => Protocol::Three,
-            Some(_) => return self.say(&Answer::Error("NOPROTO unsupported protocol version")),
+            Some(_) => return Err("NOPROTO unsupported protocol version".into()),
         };
         let mut user = None;
         let mut client_name = None;
@@ -91,10 +89,8 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    user = service.users_of(&self.client).authenticate(name, password);
-                    if user.is_none() {
-                        return self.say(&Answer::Error(WRONG_PASSWORD));
-                    }
+                    let found = service.users_of(&self.client).authenticate(name, password);
+                    user = Some(found.ok_or(WRONG_PASSWORD)?);
                     rest
                 }
                 [_, name, ref rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
@@ -103,50 +99,45 @@ impl Connection {
                 }
                 _ => {
                     let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
-                    let error = format!("ERR Syntax error in HELLO option '{option}'");
-                    return self.say(&Answer::Error(&error));
+                    return Err(format!("ERR Syntax error in HELLO option '{option}'"));
                 }
             };
         }
         if user.is_none() && self.user.is_none() {
-            return self.say(&Answer::Error(
+            return Err(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
                  HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client \
-                 and select the RESP protocol version at the same time",
-            ));
+                 and select the RESP protocol version at the same time"
+                    .into(),
+            );
         }
-        if let Some(Err(error)) = client_name.map(|name| self.set_name(service, name)) {
-            return self.say(&Answer::Error(&error));
+        if let Some(name) = client_name {
+            self.set_name(service, name)?;
         }
         if user.is_some() {
             self.become_user(service, user);
         }
         self.speak(service, protocol);
         self.greet(service);
+        Ok(())
     }
 
     fn greet(&mut self, service: &Service) {
-        let text = |text: &'static str| Answer::Bulk(text.as_bytes());
         let role = match service.topology.role(&service.settings) {
             _ if self.client.is_sentinel => None,
             Role::Master => Some("master"),
             Role::Replica(..) | Role::Detached => Some("replica"),
         };
-        self.say_all([
-            Answer::Map(6 + u32::from(role.is_some())),
-            text("server"),
-            text("redis"),
-            text("version"),
-            text(REDIS_VERSION),
-            text("proto"),
-            Answer::Integer(self.protocol.version().into()),
-            text("id"),
-            Answer::Integer(self.client.id.cast_signed()),
-            text("mode"),
-            text(service.mode(Some(&self.client))),
-        ]);
-        self.say_all(role.into_iter().flat_map(|role| [text("role"), text(role)]));
-        self.say_all([text("modules"), Answer::Array(0)]);
+        let mut fields = vec![
+            ("server", text("redis")),
+            ("version", text(REDIS_VERSION)),
+            ("proto", Answer::Integer(self.protocol.version().into())),
+            ("id", Answer::Integer(self.client.id.cast_signed())),
+            ("mode", text(service.mode(Some(&self.client)))),
+        ];
+        fields.extend(role.map(|role| ("role", text(role))));
+        fields.push(("modules", Answer::Array(0)));
+        self.say_map(&fields);
     }
 
     /// Answers an array of strings.

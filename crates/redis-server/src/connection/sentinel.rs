@@ -140,12 +140,10 @@ impl Connection {
     }
 
     fn say_fields(&mut self, fields: &Fields) {
-        self.say(&Answer::Map(
-            u32::try_from(fields.len()).expect("they are few"),
-        ));
-        for (name, value) in fields {
-            self.say_all([Answer::Bulk(name.as_bytes()), Answer::Bulk(value)]);
-        }
+        let fields = fields
+            .iter()
+            .map(|(name, value)| (*name, Answer::Bulk(value)));
+        self.say_map(&fields.collect::<Vec<_>>());
     }
 
     fn say_list(&mut self, list: &[Fields]) {

@@ -42,15 +42,17 @@ pub(super) struct Transfer {
     _wanted: Arc<()>,
 }
 
-/// Whether a snapshot goes on.
-#[derive(Clone)]
-struct Permit {
+/// Takes the bytes of a snapshot for as long as they are wanted.
+struct Sink {
+    /// The way to the connection. Without it, the bytes are only counted.
+    queue: Option<SyncSender<Vec<u8>>>,
+    counted: u64,
     wanted: Weak<()>,
     /// As [`Machine::memory_wait`](crate::Machine::memory_wait), and its value at the start.
     memory_wait: (Arc<AtomicU64>, u64),
 }
 
-impl Permit {
+impl Sink {
     fn check(&self) -> io::Result<()> {
         let (now, before) = &self.memory_wait;
         if now.load(Relaxed) - before > MOST_MEMORY_WAIT {
@@ -64,29 +66,17 @@ impl Permit {
     }
 }
 
-/// Counts bytes for as long as they are wanted.
-struct Counter(u64, Permit);
-
-impl Write for Counter {
+impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
-        self.1.check().map(|()| bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-struct Queue(SyncSender<Vec<u8>>, Permit);
-
-impl Write for Queue {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(queue) = &self.queue else {
+            self.counted += bytes.len() as u64;
+            return self.check().map(|()| bytes.len());
+        };
         let length = bytes.len().min(FULL);
         let mut chunk = bytes[..length].to_vec();
         loop {
-            self.1.check()?;
-            chunk = match self.0.try_send(chunk) {
+            self.check()?;
+            chunk = match queue.try_send(chunk) {
                 Ok(()) => return Ok(length),
                 Err(TrySendError::Full(chunk)) => chunk,
                 Err(TrySendError::Disconnected(_)) => return Err(ErrorKind::BrokenPipe.into()),
@@ -100,11 +90,11 @@ impl Write for Queue {
     }
 }
 
-fn write(store: &Kv, mut queue: Queue) -> io::Result<()> {
-    let mut counter = Counter(0, queue.1.clone());
-    store.write_rdb(&mut counter)?;
-    queue.write_all(format!("${}\r\n", counter.0).as_bytes())?;
-    store.write_rdb(&mut queue)
+fn write(store: &Kv, mut sink: Sink, queue: SyncSender<Vec<u8>>) -> io::Result<()> {
+    store.write_rdb(&mut sink)?;
+    sink.queue = Some(queue);
+    sink.write_all(format!("${}\r\n", sink.counted).as_bytes())?;
+    store.write_rdb(&mut sink)
 }
 
 impl Connection {
@@ -171,13 +161,15 @@ impl Connection {
         let ((sender, chunks), weak) = (sync_channel(CHUNKS), Arc::downgrade(&wanted));
         transfers.push(weak.clone());
         let wait = service.machine.memory_wait();
-        let permit = Permit {
+        let sink = Sink {
+            queue: None,
+            counted: 0,
             wanted: weak,
             memory_wait: (Arc::clone(wait), wait.load(Relaxed)),
         };
         // After a failure the connection ends before the announced length.
         let work = move || {
-            let written = write(&store, Queue(sender, permit));
+            let written = write(&store, sink, sender);
             if written.is_err_and(|error| error.kind() == ErrorKind::OutOfMemory) {
                 tracing::warn!(
                     "a client's SYNC ends, since its snapshot has taken this replica to its memory limit; repeat it when \

@@ -129,16 +129,13 @@ impl Context<'_> {
     /// Sends an admin request of this replica. Returns its seed.
     pub(super) fn send_admin(&mut self, commands: &Commands) -> u64 {
         let marks = Marks::AT_PRIMARY | Marks::ADMIN | Marks::URGENT;
-        let (kind, seed) = (Kind::Batch, self.ops.seed());
-        let mut op = Header { kind, marks, seed }.encode().to_vec();
-        let (atomic, commands) = (true, commands.list());
-        Unit {
-            atomic,
-            commands,
+        let seed = self.ops.seed();
+        let unit = Unit {
+            atomic: true,
+            commands: commands.list(),
             ..Unit::default()
-        }
-        .write(&mut op);
-        self.send_own(seed, op);
+        };
+        self.send_own(seed, unit.to_op(marks, seed));
         seed
     }
 

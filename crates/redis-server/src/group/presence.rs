@@ -26,7 +26,7 @@ const RETRY: u64 = 2;
 /// of the settings.
 type Sources = (bool, Option<View>, u32, Option<u64>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Presence {
     sources: Option<Sources>,
     /// Since when the replica is in service without a quorum, or while it lags.
@@ -45,13 +45,9 @@ pub(super) struct Presence {
 impl Presence {
     pub(super) fn new(secret: u64) -> Presence {
         Presence {
-            sources: None,
-            unhealthy_since: None,
             is_announced: true,
-            unreported: None,
-            sent: 0,
-            retry_at: None,
             secret: SplitMix64(secret),
+            ..Presence::default()
         }
     }
 

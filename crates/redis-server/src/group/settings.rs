@@ -25,7 +25,7 @@ const RETRY: u64 = 200 * MS;
 const IN_CATALOG: &str = "in-catalog";
 
 /// What this replica was given, and what the group knows of it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Own {
     users: Users,
     given: Given,
@@ -54,15 +54,9 @@ impl Own {
             users: settings.users.clone(),
             given: settings.given.clone(),
             settled: settings.settled.as_ref().unwrap_or(&settings.given).clone(),
-            recorded_in: None,
-            version: None,
+
             digest: settings.users.digest(),
-            are_users_stored: false,
-            removals: 0,
-            reported: None,
-            sent: None,
-            retry_at: None,
-            has_compared: false,
+            ..Own::default()
         }
     }
 

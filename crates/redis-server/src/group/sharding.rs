@@ -15,7 +15,7 @@ use crate::cluster::{Calls, Change, Coordinator, Ticket, Times, To, Turn, is_rea
 use crate::request::{Outcome, State};
 use crate::service::{NOT_JOINED, Service};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Sharding {
     pub(super) calls: Calls,
     coordinator: Option<Box<Coordinator>>,
@@ -45,14 +45,7 @@ impl Sharding {
     pub(super) fn new(entropy: u64) -> Sharding {
         Sharding {
             calls: Calls::new(entropy),
-            coordinator: None,
-            version: 0,
-            owned: None,
-            settings_version: 0,
-            paused: Vec::new(),
-            resume_at: None,
-            commands: Vec::new(),
-            changes: Vec::new(),
+            ..Sharding::default()
         }
     }
 

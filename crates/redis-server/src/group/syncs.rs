@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use electrode_client::RequestError;
+use electrode_redis_machine::scripts::encoded;
 use electrode_store::answer::Answer;
 use electrode_vr::{OpNumber, SyncReply, SyncRequest, Time, Token};
 
@@ -66,9 +67,7 @@ impl RedisServer {
             Answer::Integer(synced),
             Answer::Integer(synced * self.service.backups()),
         ];
-        let answers = &counts
-            .iter()
-            .fold(Vec::new(), |bytes, answer| answer.append_to(bytes));
+        let answers = &encoded(&counts);
         self.end(
             id,
             Outcome::Executed {

@@ -38,7 +38,7 @@ const AHEAD: usize = 16;
 const KEPT_BYTES: usize = 2 << 10;
 
 /// The bounds of a command that is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
     /// Most bytes of all arguments together.
     pub bytes: usize,
@@ -91,7 +91,7 @@ pub enum Found {
 }
 
 /// The parser of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Parser {
     limits: Limits,
     is_strict: bool,
@@ -113,9 +113,10 @@ pub struct Parser {
     pub(crate) claim: Claim,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
     /// Before a command. The one before it, if any, is still in `input`.
+    #[default]
     Between,
     /// Before the length of an argument; so many are missing.
     Length { missing: usize },
@@ -133,16 +134,7 @@ impl Parser {
     pub fn new(limits: Limits) -> Parser {
         Parser {
             limits,
-            is_strict: false,
-            input: Vec::new(),
-            encoded: None,
-            at: 0,
-            arguments: Vec::new(),
-            bytes: 0,
-            progress: Progress::Between,
-            too_long: false,
-            shortage: None,
-            claim: Claim::default(),
+            ..Parser::default()
         }
     }
 

@@ -90,7 +90,7 @@ impl Notice {
 }
 
 /// The other servers.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Peers {
     /// This server's name.
     pub(crate) own: u64,
@@ -114,9 +114,7 @@ impl Peers {
     pub(super) fn new(own: u64) -> Peers {
         Peers {
             own,
-            outbox: VecDeque::new(),
-            known: BTreeMap::new(),
-            next_tick: Time(0),
+            ..Peers::default()
         }
     }
 

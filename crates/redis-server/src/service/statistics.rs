@@ -16,7 +16,7 @@ use electrode_redis_machine::clock::wall_time;
 const ERROR_CODES: usize = 128;
 
 /// The counters since the start, or since CONFIG RESETSTAT.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Statistics {
     pub(crate) connections: u64,
     /// Connections that were refused because there were too many.
@@ -102,31 +102,15 @@ pub(crate) struct Slow {
     pub(crate) name: String,
 }
 
-impl Default for Statistics {
-    fn default() -> Statistics {
+impl Statistics {
+    pub(crate) fn new() -> Statistics {
         Statistics {
-            connections: 0,
-            refused: 0,
-            bytes_in: 0,
-            bytes_out: 0,
-            hits: 0,
-            misses: 0,
-            errors: 0,
-            error_codes: BTreeMap::new(),
-            commands: HashMap::default(),
-            rate: Rate::default(),
-            requests: 0,
-            request_time: 0,
-            slow: VecDeque::new(),
-            next_slow: 0,
             slow_after: 10_000,
             slow_kept: 128,
-            stopwatch: Stopwatch::default(),
+            ..Statistics::default()
         }
     }
-}
 
-impl Statistics {
     pub(crate) fn reset(&mut self) {
         (
             self.connections,

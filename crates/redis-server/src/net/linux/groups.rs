@@ -24,11 +24,7 @@ type Ended = (u64, Result<Vec<u8>, String>);
 
 #[derive(Debug)]
 struct Request {
-    /// The addresses of a group.
-    to: Arc<str>,
-    token: u64,
-    op: Vec<u8>,
-    timeout: Duration,
+    call: Outgoing,
     key: Option<ClientKey>,
 }
 
@@ -76,21 +72,16 @@ impl Shared {
     }
 
     fn session_for(&self, request: &Request) -> Option<Session> {
-        let known = self.state().sessions.get(&request.to).cloned();
+        let known = self.state().sessions.get(&request.call.addresses).cloned();
         known.filter(|it| it.1 == request.key_id())
     }
 
     fn submit(self: &Arc<Shared>, session: Session, request: Request) {
-        let Request {
-            to,
-            token,
-            op,
-            timeout,
-            ..
-        } = request;
-        let reply: smol::future::Boxed<_> = match is_read(&op) {
-            true => Box::pin(session.0.read_within(op, timeout)),
-            false => Box::pin(session.0.request_within(op, timeout)),
+        let call = request.call;
+        let timeout = Duration::from_nanos(call.timeout);
+        let reply: smol::future::Boxed<_> = match is_read(&call.op) {
+            true => Box::pin(session.0.read_within(call.op, timeout)),
+            false => Box::pin(session.0.request_within(call.op, timeout)),
         };
         let shared = Arc::clone(self);
         let wait = async move {
@@ -100,19 +91,19 @@ impl Shared {
                 if result.is_err()
                     && state
                         .sessions
-                        .get(&to)
+                        .get(&call.addresses)
                         .is_some_and(|it| Arc::ptr_eq(it, &session))
                 {
-                    state.sessions.remove(&to);
+                    state.sessions.remove(&call.addresses);
                 }
-                state.ended.push((token, result));
+                state.ended.push((call.token, result));
             });
         };
         smol::spawn(wait).detach();
     }
 
     fn connect(&self, request: &Request) -> Result<Session, String> {
-        let config = Config::of_addresses(&request.to);
+        let config = Config::of_addresses(&request.call.addresses);
         let config =
             config.map_err(|_| "the primary's configuration has no `shard` line for it")?;
         let (addresses, _) = config.resolve_known().map_err(|it| it.to_string())?;
@@ -124,7 +115,7 @@ impl Shared {
         let session = Arc::new((client, request.key_id()));
         self.state()
             .sessions
-            .insert(Arc::clone(&request.to), Arc::clone(&session));
+            .insert(Arc::clone(&request.call.addresses), Arc::clone(&session));
         Ok(session)
     }
 
@@ -162,7 +153,7 @@ impl Shared {
                     .map_or_else(|| self.connect(&request), Ok)
                 {
                     Ok(session) => self.submit(session, request),
-                    Err(why) => self.tell(|state| state.ended.push((request.token, Err(why)))),
+                    Err(why) => self.tell(|state| state.ended.push((request.call.token, Err(why)))),
                 },
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -221,13 +212,8 @@ impl Groups for Sessions {
     }
 
     fn send(&mut self, call: Outgoing, key: Option<&ClientKey>) {
-        let request = Request {
-            to: call.addresses,
-            token: call.token,
-            op: call.op,
-            timeout: Duration::from_nanos(call.timeout),
-            key: key.cloned(),
-        };
+        let key = key.cloned();
+        let request = Request { call, key };
         match self.shared.session_for(&request) {
             Some(session) => self.shared.submit(session, request),
             // The thread ends only with this sender.

@@ -99,22 +99,12 @@ impl Sockets {
         };
         let (listener, sentinel) = (start(listener)?, start(sentinel)?);
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        epoll::add(
-            &epoll,
-            &datagrams,
-            EventData::new_u64(DATAGRAMS),
-            EventFlags::IN,
-        )?;
+        watch(&epoll, &datagrams, DATAGRAMS)?;
         let tcp = Tcp::new()?;
-        epoll::add(
-            &epoll,
-            &tcp,
-            EventData::new_u64(TO_REPLICAS),
-            EventFlags::IN,
-        )?;
+        watch(&epoll, &tcp, TO_REPLICAS)?;
         for (listener, name) in [(&listener, LISTENER), (&sentinel, SENTINEL)] {
             if let Some(listener) = listener {
-                epoll::add(&epoll, listener, EventData::new_u64(name), EventFlags::IN)?;
+                watch(&epoll, listener, name)?;
             }
         }
         Ok(Sockets {
@@ -136,12 +126,7 @@ impl Sockets {
 
     /// Adds the sessions with the other groups of a cluster.
     pub(super) fn add_groups(&mut self, sessions: Sessions) -> io::Result<()> {
-        epoll::add(
-            &self.epoll,
-            &sessions,
-            EventData::new_u64(TO_GROUPS),
-            EventFlags::IN,
-        )?;
+        watch(&self.epoll, &sessions, TO_GROUPS)?;
         self.to_groups = Some(sessions);
         Ok(())
     }
@@ -351,4 +336,9 @@ impl AsFd for Listener {
             Listener::Encrypted(handshakes) => handshakes.as_fd(),
         }
     }
+}
+
+/// Has `epoll` report under this name while `source` is readable.
+fn watch(epoll: &OwnedFd, source: impl AsFd, name: u64) -> rustix::io::Result<()> {
+    epoll::add(epoll, source, EventData::new_u64(name), EventFlags::IN)
 }
