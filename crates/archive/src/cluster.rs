@@ -19,7 +19,7 @@ use electrode_store::cluster::{Report, Shard};
 use electrode_vr::GroupId;
 use electrode_wire::Keys;
 
-use super::follower::{RETENTION_MS, run_for};
+use super::follower::RETENTION_MS;
 use super::manifest::{self, Manifest};
 use super::moment::millis;
 use super::replicas::OtherGroup;
@@ -49,42 +49,31 @@ fn part_of(directory: &Path, shard: Shard, group: GroupId) -> PathBuf {
 /// The archives of groups in a directory, in order.
 #[must_use]
 pub fn parts(directory: &Path) -> Vec<(Shard, PathBuf)> {
-    let part = |entry: fs::DirEntry| {
-        let name = entry.file_name().into_string().ok()?;
-        let (shard, group) = name.strip_prefix("shard-")?.split_once('-')?;
+    let mut all = of_shards(directory, |name| {
+        let (shard, group) = name.split_once('-')?;
         u64::from_str_radix(group, 16)
             .ok()
             .filter(|_| group.len() == 16)?;
-        Some((shard.parse().ok()?, entry.path()))
-    };
-    let mut all: Vec<_> = fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(part)
-        .collect();
+        Some(shard)
+    });
     all.sort();
     all
 }
 
 /// The files of `electrode backup --cluster` in a directory.
 pub(super) fn backups(directory: &Path) -> Vec<(Shard, PathBuf)> {
-    let file = |entry: fs::DirEntry| {
+    of_shards(directory, |name| name.strip_suffix(".backup"))
+}
+
+/// The entries `shard-NAME` of a directory for which `number_in` finds a shard's number in NAME.
+fn of_shards(directory: &Path, number_in: fn(&str) -> Option<&str>) -> Vec<(Shard, PathBuf)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let numbered = entries.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        Some((
-            name.strip_prefix("shard-")?
-                .strip_suffix(".backup")?
-                .parse()
-                .ok()?,
-            entry.path(),
-        ))
-    };
-    fs::read_dir(directory)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(file)
-        .collect()
+        let number = number_in(name.strip_prefix("shard-")?)?;
+        Some((number.parse().ok()?, entry.path()))
+    });
+    numbered.collect()
 }
 
 /// Whether a directory is the archive or the backup of a cluster.
@@ -210,7 +199,7 @@ impl Worker {
                 access: Access::read(Box::new(load))?,
                 retention,
             };
-            run_for(&path, Some(group), settings, &metrics, &|| {
+            super::follow(&path, Some(group), settings, &metrics, &|| {
                 is_stopped.load(Ordering::Relaxed)
             })
         };

@@ -64,18 +64,8 @@ struct Follower {
     warned: Option<Instant>,
 }
 
-/// Returns after a signal.
+/// Returns after a signal. A new archive takes no other group than `group`, if that is given.
 pub fn run(
-    path: &Path,
-    settings: Settings,
-    metrics: &Metrics,
-    is_stopped: &dyn Fn() -> bool,
-) -> Result<()> {
-    run_for(path, None, settings, metrics, is_stopped)
-}
-
-/// The same, but a new archive takes no other group than this one.
-pub(super) fn run_for(
     path: &Path,
     group: Option<GroupId>,
     mut settings: Settings,

@@ -17,7 +17,8 @@ use electrode_store::error_kind::{ErrorKind, without_generic_code};
 use crate::arguments::{USAGE, client_key, config_path};
 use crate::cluster::catalog;
 use crate::cluster::listing::Listing;
-use crate::replica::key::group_keys;
+use crate::output::conclude;
+use crate::replica::key::{credentials, group_keys};
 
 /// The pause before a request is repeated that came too early.
 const RETRY: Duration = Duration::from_millis(100);
@@ -78,8 +79,7 @@ impl Group<'_> {
     }
 
     pub(crate) fn key(&self) -> Result<Option<ClientKey>> {
-        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-        let keys = group_keys(self.group_key_file.as_deref(), credentials.as_deref())?;
+        let keys = group_keys(self.group_key_file.as_deref(), credentials().as_deref())?;
         match ClientKey::of_group(keys.own) {
             None => client_key(self.key_file.clone()),
             key => Ok(key),
@@ -178,11 +178,7 @@ pub(crate) fn request(
 /// Prints a command's output or its error, and returns its exit code.
 pub(crate) fn finish(command: &str, done: Result<String>) -> ExitCode {
     let printed = done.and_then(|text| crate::output::print(text.as_bytes()).context("printing"));
-    let Err(error) = printed else {
-        return ExitCode::SUCCESS;
-    };
-    eprintln!("electrode {command}: {error:#}");
-    ExitCode::from(match error.downcast_ref() {
+    conclude(command, printed, |error| match error.downcast_ref() {
         Some(Failure::Refused(_) | Failure::NotYet(_) | Failure::TooOld) => 1,
         Some(Failure::Unanswered(_) | Failure::Unconfirmed(_) | Failure::Incomplete(_)) => 3,
         Some(Failure::NoKey) | None => USAGE,

@@ -17,6 +17,7 @@ use electrode_wire::Keys;
 use crate::arguments::USAGE;
 use crate::cluster::{Lister, report_of, shares_machines};
 use crate::member::config_and_keys;
+use crate::output::conclude;
 use crate::signals::StopSignal;
 
 /// Keep the past of a running group in a directory, or list its writes.
@@ -90,13 +91,9 @@ fn retention(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn run(arguments: &Archive) -> ExitCode {
-    let (code, error) = match arguments.settings().map(|it| arguments.run(it)) {
-        Ok(Ok(())) => return ExitCode::SUCCESS,
-        Ok(Err(error)) => (1, error),
-        Err(error) => (USAGE, error),
-    };
-    eprintln!("electrode archive: {error:#}");
-    ExitCode::from(code)
+    let job = arguments.settings();
+    let code = if job.is_ok() { 1 } else { USAGE };
+    conclude("archive", job.and_then(|job| arguments.run(job)), |_| code)
 }
 
 /// What is archived.
@@ -166,7 +163,7 @@ impl Archive {
         }
         let is_stopped = || stop.received().is_some();
         if let Job::Group(settings, has_shards) = job {
-            electrode_archive::follow(&self.directory, *settings, &metrics, &|| {
+            electrode_archive::follow(&self.directory, None, *settings, &metrics, &|| {
                 is_stopped() || has_shards.get()
             })?;
             ensure!(

@@ -204,12 +204,11 @@ impl Order {
                 "-h" | "--help" => self.help = true,
                 "-V" | "--version" => self.version = true,
                 argument if !is_option(argument) => self.positionals.push(argument.to_owned()),
-                argument if let Some(renamed) = renamed::find(&self.command, argument) => {
+                argument if let Some((new, unit)) = renamed::find(&self.command, argument) => {
                     let joined = argument.split_once('=').map(|(_, value)| value);
                     let value = joined.or_else(|| rest.next().map(String::as_str));
-                    self.options.push(renamed.new.to_owned());
-                    self.options
-                        .extend(value.map(|it| [it, renamed.unit].concat()));
+                    self.options.push(new.to_owned());
+                    self.options.extend(value.map(|it| [it, unit].concat()));
                 }
                 argument if self.with_value.iter().any(|name| name == argument) => {
                     self.options.push(argument.to_owned());

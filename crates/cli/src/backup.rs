@@ -17,7 +17,8 @@ use indicatif::{BinaryBytes, HumanDuration};
 
 use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::{self, Cluster};
-use crate::member::{addresses_and_key, known_addresses, replica};
+use crate::member::{config_and_key, known_addresses, replica};
+use crate::output::conclude;
 use crate::replica::directories::{directory, shards_in};
 use crate::signals::StopSignal;
 
@@ -87,42 +88,31 @@ pub(crate) fn back_up(arguments: &Backup) -> ExitCode {
         (true, None) => save_cluster(arguments, from),
         (false, _) => save(arguments, from).map(|saved| vec![(arguments.out.clone(), saved)]),
     });
-    match saved {
-        Ok(files) => {
-            for (file, saved) in &files {
-                println!("{}: {}", file.display(), describe(saved));
-                if saved.is_incomplete {
-                    eprintln!(
-                        "warning: {}: {}",
-                        file.display(),
-                        electrode_replica::inspect::INCOMPLETE
-                    );
-                }
+    let printed = saved.map(|files| {
+        for (file, saved) in &files {
+            println!("{}: {}", file.display(), describe(saved));
+            if saved.is_incomplete {
+                eprintln!(
+                    "warning: {}: {}",
+                    file.display(),
+                    electrode_replica::inspect::INCOMPLETE
+                );
             }
-            ExitCode::SUCCESS
         }
-        Err(error) => {
-            eprintln!("electrode backup: {error:#}");
-            let code = error.downcast_ref().map(exit_code);
-            let of_file = || {
-                error
-                    .is::<std::io::Error>()
-                    .then_some(ExitCode::FAILURE)
-                    .filter(|_| is_whole)
-            };
-            (code.or_else(|| cluster::exit_code(&error)).or_else(of_file))
-                .unwrap_or(ExitCode::from(USAGE))
-        }
-    }
+    });
+    conclude("backup", printed, |error| {
+        let of_file = (is_whole && error.is::<std::io::Error>()).then_some(1);
+        exit_code(error).or(of_file).unwrap_or(USAGE)
+    })
 }
 
-pub(crate) fn exit_code(error: &SavedError) -> ExitCode {
-    match error {
-        SavedError::Group(MembershipError::Silent) | SavedError::NoQuorum { .. } => {
-            ExitCode::from(3)
-        }
-        SavedError::Group(MembershipError::NoKey) => ExitCode::from(USAGE),
-        _ => ExitCode::FAILURE,
+pub(crate) fn exit_code(error: &anyhow::Error) -> Option<u8> {
+    match error.downcast_ref() {
+        Some(SavedError::Group(MembershipError::Silent) | SavedError::NoQuorum { .. }) => Some(3),
+        Some(SavedError::Group(MembershipError::NoKey)) => Some(USAGE),
+        Some(_) => Some(1),
+        None if error.is::<cluster::Unsettled>() => Some(1),
+        None => error.is::<electrode::RequestError>().then_some(3),
     }
 }
 
@@ -156,10 +146,8 @@ fn save(arguments: &Backup, from: Option<usize>) -> anyhow::Result<Saved> {
             saved::save_directory(state_dir, arguments.before_op.map(OpNumber), out, progress)
         });
     }
-    let (addresses, key) = addresses_and_key(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )?;
+    let (config, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
+    let addresses = known_addresses(&config)?;
     with_progress(|progress| saved::save(&addresses, key, from, out, timeout, progress))
 }
 
@@ -172,11 +160,9 @@ fn file_of(directory: &Path, shard: u16) -> PathBuf {
 /// The directory gets its name only when it has every slot, in exactly one file.
 fn save_cluster(arguments: &Backup, from: Option<usize>) -> anyhow::Result<Files> {
     let (out, timeout) = (&arguments.out, arguments.timeout.0);
-    let (_, key) = addresses_and_key(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )?;
-    let config = Config::load(config_path(arguments.config.clone()))?;
+    let (config, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
+    // Warns of the names that don't resolve.
+    known_addresses(&config)?;
     let save = |config: &Config, file: &Path| {
         let addresses = known_addresses(config)?;
         with_progress(|progress| saved::save(&addresses, key, from, file, timeout, progress))

@@ -11,14 +11,13 @@ use std::time::Duration;
 use argh::FromArgs;
 use electrode::store::{Store, StoreError};
 use electrode::{Client as Session, RequestError};
-use electrode_redis_server::cluster::Fetched;
-use electrode_store::cluster::{Op, SlotMap};
+use electrode_store::cluster::SlotMap;
 use electrode_store::{KvOp, KvResult};
 
 use crate::arguments::{Time, USAGE};
 use crate::connect::{connect, key_for};
 use answer::Answer;
-pub(crate) use answer::Printer;
+pub(crate) use answer::{Printer, merge};
 use question::Question;
 
 /// Read and write keys of a group that runs the key-value store.
@@ -76,20 +75,28 @@ pub(crate) struct Client {
 enum Problem {
     #[error("{0}")]
     Usage(String),
-    #[error("{0}")]
-    Configuration(String),
+
     #[error("{0}")]
     Request(RequestError),
     #[error("{0}")]
     Application(String),
 }
 
-impl Problem {
-    fn of(error: RequestError) -> Problem {
+impl From<RequestError> for Problem {
+    fn from(error: RequestError) -> Problem {
         match error {
             RequestError::NotRead => Problem::Application(StoreError::NotAStore.to_string()),
-            RequestError::Forbidden => Problem::Configuration(error.to_string()),
+            RequestError::Forbidden => Problem::Usage(error.to_string()),
             error => Problem::Request(error),
+        }
+    }
+}
+
+impl From<StoreError> for Problem {
+    fn from(error: StoreError) -> Problem {
+        match error {
+            StoreError::Request(error) => error.into(),
+            error => Problem::Application(error.to_string()),
         }
     }
 }
@@ -99,51 +106,50 @@ pub(crate) fn run(arguments: Client) -> ExitCode {
         json: arguments.json,
         hex: arguments.hex,
     };
-    match ask(&arguments, &printer) {
-        Ok(code) => code,
-        Err((problem, writes)) => {
-            let unknown = matches!(&problem, Problem::Request(error) if error.outcome_unknown());
-            let words = match &problem {
-                // A read changes nothing, so its outcome is never unknown.
-                Problem::Request(RequestError::DeadlineUnknown { waited_ms }) if !writes => {
-                    format!("no reply within {waited_ms} ms")
-                }
-                problem => problem.to_string(),
-            };
-            printer.problem(&words, unknown && writes);
-            ExitCode::from(match problem {
-                Problem::Usage(_) | Problem::Configuration(_) => USAGE,
-                Problem::Request(RequestError::TooLarge { .. }) => USAGE,
-                Problem::Request(_) if unknown && writes => 4,
-                Problem::Request(_) | Problem::Application(_) => 3,
-            })
-        }
-    }
-}
-
-/// Sends the question. The error also says whether the question writes.
-fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool)> {
     let question = Question::read(
         &arguments.words,
         arguments.absent,
         arguments.hex,
         standard_input,
-    )
-    .map_err(|words| (Problem::Usage(words), false))?;
-    let writes = question.writes();
+    );
+    let writes = question.as_ref().is_ok_and(Question::writes);
+    let question = question.map_err(Problem::Usage);
+    let problem = match question.and_then(|question| ask(&arguments, &question, &printer)) {
+        Ok(code) => return code,
+        Err(problem) => problem,
+    };
+    let unknown = writes && matches!(&problem, Problem::Request(error) if error.outcome_unknown());
+    let words = match &problem {
+        // A read changes nothing, so its outcome is never unknown.
+        Problem::Request(RequestError::DeadlineUnknown { waited_ms }) if !writes => {
+            format!("no reply within {waited_ms} ms")
+        }
+        problem => problem.to_string(),
+    };
+    printer.problem(&words, unknown);
+    ExitCode::from(match problem {
+        Problem::Usage(_) | Problem::Request(RequestError::TooLarge { .. }) => USAGE,
+        Problem::Request(_) if unknown => 4,
+        Problem::Request(_) | Problem::Application(_) => 3,
+    })
+}
+
+/// Sends the question, and prints the reply.
+fn ask(arguments: &Client, question: &Question, printer: &Printer) -> Result<ExitCode, Problem> {
+    let misconfigured = |error: anyhow::Error| Problem::Usage(format!("{error:#}"));
     let client = connect(
         arguments.config.as_ref(),
         arguments.client_key_file.as_ref(),
     );
-    let client = client.map_err(|error| (Problem::Configuration(format!("{error:#}")), writes))?;
-    let client = client.with_deadline(arguments.timeout.0);
-    let covers_all = match &question {
+    let client = client
+        .map_err(misconfigured)?
+        .with_deadline(arguments.timeout.0);
+    let covers_all = match question {
         Question::One(op) => matches!(op.of_store(), KvOp::Count { .. }),
         other => matches!(other, Question::Scan(_)),
     };
     let shards = match covers_all {
-        true => shards(arguments, &client)
-            .map_err(|error| (Problem::Configuration(format!("{error:#}")), writes))?,
+        true => shards(arguments, &client).map_err(misconfigured)?,
         false => Vec::new(),
     };
     let before = maps(&shards);
@@ -154,40 +160,32 @@ fn ask(arguments: &Client, printer: &Printer) -> Result<ExitCode, (Problem, bool
         .all(|map| Some(map) == before.first())
     {
         true => Ok(()),
-        false => Err((
-            Problem::Application("slots are moving: repeat the command when that has ended".into()),
-            writes,
+        false => Err(Problem::Application(
+            "slots are moving: repeat the command when that has ended".into(),
         )),
     };
+    let store = Store::new(client);
     smol::block_on(async {
-        match &question {
+        match question {
             Question::One(op) if covers_all => {
-                let sum = count(&shards, &op.of_store().encode())
-                    .await
-                    .map_err(|problem| (problem, writes))?;
+                let sum = count(&shards, &op.of_store().encode()).await?;
                 confirm().map(|()| printer.answer(&sum))
             }
             Question::One(op) => {
                 let op = op.of_store();
-                let result = Store::new(client.clone())
-                    .execute(op.key(), &op.encode(), !writes)
-                    .await;
-                let result = result.map_err(|error| (problem_of(error), writes))?;
-                let answer =
-                    Answer::read(&result).map_err(|words| (Problem::Application(words), writes))?;
-                Ok(printer.answer(&answer))
+                let only_reads = !question.writes();
+                let result = store.execute(op.key(), &op.encode(), only_reads).await?;
+                Ok(printer.answer(&Answer::read(&result).map_err(Problem::Application)?))
             }
             Question::Take(sequence, count) => {
-                let taken = take(&client, sequence, *count).await;
-                Ok(printer.answer(&taken.map_err(|problem| (problem, writes))?))
+                let taken = store.take(&sequence[..], *count).await?;
+                Ok(printer.answer(&Answer::Taken(*taken.start(), *taken.end())))
             }
             Question::Scan(prefix) => {
                 let limit = arguments.limit.unwrap_or(u64::MAX);
                 let (mut entries, mut more) = (Vec::new(), false);
                 for shard in &shards {
-                    more |= scan(shard, prefix, limit, &mut entries)
-                        .await
-                        .map_err(|problem| (problem, writes))?;
+                    more |= scan(shard, prefix, limit, &mut entries).await?;
                 }
                 entries.sort();
                 more |= entries.len() as u64 > limit;
@@ -215,13 +213,7 @@ fn shards(arguments: &Client, own: &Session) -> anyhow::Result<Vec<Session>> {
 
 /// The slot maps of several shards. A key with a prefix may not read them.
 fn maps(shards: &[Session]) -> Vec<SlotMap> {
-    let map = |shard: &Session| {
-        Some(
-            Fetched::decode(&smol::block_on(shard.read(Op::Report.encode(0, false))).ok()?)?
-                .report
-                .map,
-        )
-    };
+    let map = |shard| Some(crate::cluster::fetch_report(shard).ok()??.report.map);
     shards
         .iter()
         .filter(|_| shards.len() > 1)
@@ -233,27 +225,13 @@ fn maps(shards: &[Session]) -> Vec<SlotMap> {
 async fn count(shards: &[Session], op: &[u8]) -> Result<Answer, Problem> {
     let mut sum = 0;
     for shard in shards {
-        let result = shard.read(op).await.map_err(Problem::of)?;
+        let result = shard.read(op).await?;
         match Answer::read(&result).map_err(Problem::Application)? {
             Answer::Count(count) => sum += count,
             other => return Ok(other),
         }
     }
     Ok(Answer::Count(sum))
-}
-
-/// Takes numbers of a sequence.
-async fn take(client: &Session, sequence: &[u8], count: u32) -> Result<Answer, Problem> {
-    let taken = Store::new(client.clone()).take(sequence, count).await;
-    let taken = taken.map_err(problem_of)?;
-    Ok(Answer::Taken(*taken.start(), *taken.end()))
-}
-
-fn problem_of(error: StoreError) -> Problem {
-    match error {
-        StoreError::Request(error) => Problem::of(error),
-        error => Problem::Application(error.to_string()),
-    }
 }
 
 /// Scans page by page, because the size of an answer is limited. Each page is a separate request. Returns whether there are more entries.
@@ -272,13 +250,13 @@ async fn scan(
             after: after.as_deref(),
             limit: page,
         };
-        let result = client.read(op.encode()).await.map_err(Problem::of)?;
+        let result = client.read(op.encode()).await?;
         let Ok(KvResult::Entries {
             entries: found,
             more,
         }) = KvResult::decode(&result)
         else {
-            return Err(Problem::Application(StoreError::NotAStore.to_string()));
+            return Err(StoreError::NotAStore.into());
         };
         left -= found.len() as u64;
         let last = found.last().map(|(key, _)| key.to_vec());

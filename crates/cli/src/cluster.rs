@@ -18,8 +18,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::store::Store;
 use electrode::{Client, ClientKey, Config};
-use electrode_store::cluster::{Op, Reply, Report, Shard, SlotMap};
+use electrode_store::cluster::{Op, Report, Shard, SlotMap, Standing};
 
+use electrode_redis_server::cluster::Fetched;
 use listing::Listing;
 
 /// The pause before the groups are asked again whether they agree.
@@ -101,10 +102,13 @@ pub(crate) fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client>
 /// A group's report, if it sends one soon.
 pub(crate) fn report_of(config: &Config, key: Option<&ClientKey>) -> Option<Report> {
     let client = client(config, key).ok()?.with_deadline(REPORT_TIMEOUT);
-    match Reply::decode(&smol::block_on(client.read(Op::Report.encode(0, false))).ok()?) {
-        Reply::Report(Some(report)) => Some(*report),
-        _ => None,
-    }
+    Some(fetch_report(&client).ok()??.report)
+}
+
+/// The report of a group, if it has begun to join a cluster.
+pub(crate) fn fetch_report(client: &Client) -> Result<Option<Fetched>, electrode::RequestError> {
+    let result = smol::block_on(client.read(Op::Report.encode(0, false)))?;
+    Ok(Fetched::decode(&result))
 }
 
 /// Asks a cluster for its shards.
@@ -175,13 +179,9 @@ impl Cluster {
 fn common_map(groups: &BTreeMap<Shard, (Config, Client)>) -> Result<SlotMap> {
     let mut common: Option<SlotMap> = None;
     for (shard, (config, client)) in groups {
-        let result = smol::block_on(client.read(Op::Report.encode(0, false)));
-        let report = match Reply::decode(&result.with_context(|| format!("shard {shard}"))?) {
-            Reply::Report(Some(it))
-                if it.profile.standing == electrode_store::cluster::Standing::Member =>
-            {
-                it
-            }
+        let fetched = fetch_report(client).with_context(|| format!("shard {shard}"))?;
+        let report = match fetched.map(|fetched| fetched.report) {
+            Some(report) if report.profile.standing == Standing::Member => report,
             _ => bail!(Unsettled(format!(
                 "shard {shard} hasn't joined the cluster: see `electrode status`"
             ))),
@@ -211,13 +211,4 @@ fn common_map(groups: &BTreeMap<Shard, (Config, Client)>) -> Result<SlotMap> {
         );
     }
     common.context("the cluster has no group")
-}
-
-/// The exit code for an error of these functions.
-pub(crate) fn exit_code(error: &anyhow::Error) -> Option<std::process::ExitCode> {
-    match error {
-        _ if error.is::<Unsettled>() => Some(1.into()),
-        _ if error.is::<electrode::RequestError>() => Some(3.into()),
-        _ => None,
-    }
 }

@@ -6,12 +6,12 @@ mod fish;
 mod zsh;
 
 use std::process::ExitCode;
-use std::str::FromStr;
 
 use argh::FromArgs;
 
 use crate::Electrode;
 use crate::arguments::help::{Flag, Help};
+use crate::output::conclude;
 use crate::output::print;
 
 /// Print a shell completion script.
@@ -26,27 +26,19 @@ use crate::output::print;
 )]
 pub(crate) struct Completions {
     /// bash, zsh or fish
-    #[argh(positional)]
-    shell: Shell,
+    #[argh(positional, from_str_fn(shell))]
+    shell: Script,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Shell {
-    Bash,
-    Zsh,
-    Fish,
-}
+/// Writes the script for one shell.
+type Script = fn(&[Command]) -> String;
 
-impl FromStr for Shell {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Shell, Self::Err> {
-        match text {
-            "bash" => Ok(Shell::Bash),
-            "zsh" => Ok(Shell::Zsh),
-            "fish" => Ok(Shell::Fish),
-            _ => Err("expected bash, zsh or fish"),
-        }
+fn shell(name: &str) -> Result<Script, String> {
+    match name {
+        "bash" => Ok(bash::script),
+        "zsh" => Ok(zsh::script),
+        "fish" => Ok(fish::script),
+        _ => Err("expected bash, zsh or fish".into()),
     }
 }
 
@@ -85,19 +77,8 @@ enum Value {
 }
 
 pub(crate) fn run(arguments: &Completions) -> ExitCode {
-    let commands = commands();
-    let script = match arguments.shell {
-        Shell::Bash => bash::script(&commands),
-        Shell::Zsh => zsh::script(&commands),
-        Shell::Fish => fish::script(&commands),
-    };
-    match print(script.as_bytes()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("electrode completions: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    let script = (arguments.shell)(&commands());
+    conclude("completions", print(script.as_bytes()), |_| 1)
 }
 
 /// Every command. The first has no name: it stands for the command line before a command is given.

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use argh::FromArgs;
 use electrode::ClientKey;
-use electrode_client::{GroupKey, Membership, MembershipError};
+use electrode_client::{Membership, MembershipError};
 use electrode_vr::{Loss, MAX_REPLICAS, ReplicaId};
 
 use crate::arguments::Time;
 use crate::cluster::all_covered;
-use crate::member::{config_and_keys, exit_code, known_addresses};
+use crate::member::{config_and_key, exit_code, known_addresses};
+use crate::output::conclude;
 
 /// Confirm that you know of the writes that a power cut may have cost.
 #[derive(FromArgs, Debug)]
@@ -47,13 +48,7 @@ pub(crate) struct ConfirmLoss {
 }
 
 pub(crate) fn run(arguments: &ConfirmLoss) -> ExitCode {
-    confirm(arguments).map_or_else(
-        |error| {
-            eprintln!("electrode confirm-loss: {error:#}");
-            exit_code(&error)
-        },
-        |()| ExitCode::SUCCESS,
-    )
+    conclude("confirm-loss", confirm(arguments), exit_code)
 }
 
 /// The voters of `--without`.
@@ -82,12 +77,9 @@ fn describe(loss: Loss) -> String {
 }
 
 fn confirm(arguments: &ConfirmLoss) -> anyhow::Result<()> {
-    let (file, keys) = config_and_keys(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )?;
-    let (key, encrypts) = (keys.own, file.encrypt);
-    let client_key = ClientKey::of_group(key);
+    let (file, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
+
+    let client_key = ClientKey::of_group(key.key);
     let mut done = 0;
     let mut failure = None;
     // Shards that wait may not know all others. So the cluster is listed again when they serve.
@@ -97,7 +89,7 @@ fn confirm(arguments: &ConfirmLoss) -> anyhow::Result<()> {
             return failure.map_or(Ok(()), Err);
         }
         for (name, config) in &groups[done..] {
-            let mut group = Membership::new(&known_addresses(config)?, GroupKey { key, encrypts })?;
+            let mut group = Membership::new(&known_addresses(config)?, key)?;
             match confirm_in(&mut group, arguments) {
                 Ok(outcome) => println!("{name}{outcome}"),
                 Err(error) if name.is_empty() => return Err(error.into()),

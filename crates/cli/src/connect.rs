@@ -16,10 +16,7 @@ pub(crate) fn connect(
     key_file: Option<&PathBuf>,
 ) -> anyhow::Result<Client> {
     let config = Config::load(config_path(config.cloned()))?;
-    Ok(match key_for(&config, key_file)? {
-        Some(key) => Client::connect_with_key(&config, key)?,
-        None => Client::connect(&config)?,
-    })
+    crate::cluster::client(&config, key_for(&config, key_file)?.as_ref())
 }
 
 /// The key that the options name.

@@ -21,6 +21,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 
+use crate::output::conclude;
 use electrode_local::cpu;
 use group::{Group, Mode, Op};
 use report::{Report, Run, WholeRun};
@@ -72,21 +73,11 @@ struct Plan {
 }
 
 pub(crate) fn run(arguments: Demo) -> ExitCode {
-    let plan = match plan(&arguments) {
-        Ok(plan) => plan,
-        Err(error) => {
-            eprintln!("electrode demo: {error:#}");
-            return ExitCode::from(2);
-        }
-    };
-    match demonstrate(&plan, arguments.output.as_deref()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(1),
-        Err(error) => {
-            eprintln!("electrode demo: {error:#}");
-            ExitCode::from(1)
-        }
-    }
+    let plan = plan(&arguments);
+    let code = if plan.is_ok() { 1 } else { 2 };
+    let passed = plan.and_then(|plan| demonstrate(&plan, arguments.output.as_deref()));
+    let ended = passed.map(|passed| ExitCode::from(u8::from(!passed)));
+    conclude("demo", ended, |_| code)
 }
 
 fn plan(arguments: &Demo) -> Result<Plan> {

@@ -100,7 +100,7 @@ fn as_text(findings: &[Finding], able: bool) -> String {
         .unwrap_or(0);
     let mut text = String::new();
     for finding in findings {
-        let verdict = finding.verdict.word();
+        let verdict: &str = finding.verdict.into();
         // The kernel's messages may have several lines, which are aligned under the first.
         let indent = format!("\n{:1$}", "", "not ok".len() + 2 + width + 2);
         let mut rest = finding.detail.replace('\n', &indent);
@@ -122,17 +122,6 @@ fn as_text(findings: &[Finding], able: bool) -> String {
 }
 
 fn as_json(findings: &[Finding], able: bool) -> String {
-    let findings: Vec<serde_json::Value> = findings
-        .iter()
-        .map(|finding| {
-            serde_json::json!({
-                "verdict": finding.verdict.word(),
-                "subject": finding.subject,
-                "detail": finding.detail,
-                "remedy": finding.remedy,
-            })
-        })
-        .collect();
     let object = serde_json::json!({ "fast_path": able, "findings": findings });
     format!("{object:#}\n")
 }

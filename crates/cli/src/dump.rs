@@ -15,6 +15,7 @@ use bpf_asm::{disasm, text};
 use electrode_fastpath::programs;
 
 use crate::arguments::USAGE;
+use crate::output::conclude;
 use crate::output::print;
 
 /// Print the fast path's eBPF programs.
@@ -91,13 +92,7 @@ pub(crate) fn run(arguments: Dump) -> ExitCode {
         );
         return ExitCode::from(USAGE);
     }
-    match dump(&arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("electrode dump: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    conclude("dump", dump(&arguments), |_| 1)
 }
 
 fn dump(arguments: &Dump) -> anyhow::Result<()> {

@@ -15,10 +15,11 @@ use electrode_store::rdb;
 use indicatif::HumanCount;
 use tempfile::NamedTempFile;
 
-use crate::arguments::{Time, USAGE, config_path};
+use crate::arguments::{Time, USAGE};
 use crate::backup;
-use crate::cluster::{self, Cluster};
-use crate::member::{addresses_and_key, known_addresses};
+use crate::cluster::Cluster;
+use crate::member::{config_and_key, known_addresses};
+use crate::output::conclude;
 
 /// Write the store of a running group to an RDB file, which Redis 7.0 and later load.
 #[derive(FromArgs, Debug)]
@@ -59,36 +60,19 @@ pub(crate) struct Export {
 }
 
 pub(crate) fn run(arguments: &Export) -> ExitCode {
-    let fail = |error: anyhow::Error, otherwise| {
-        eprintln!("electrode export: {error:#}");
-        let code = error.downcast_ref().map(backup::exit_code);
-        code.or_else(|| cluster::exit_code(&error))
-            .unwrap_or(otherwise)
-    };
-    let found = addresses_and_key(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )
-    .and_then(|found| Ok((found, Config::load(config_path(arguments.config.clone()))?)));
-    let ((addresses, key), config) = match found {
-        Ok(found) => found,
-        Err(error) => return fail(error, ExitCode::from(USAGE)),
-    };
-    let written = match config.cluster {
+    let found = config_and_key(&arguments.config, &arguments.group_key_file)
+        .and_then(|(config, key)| Ok((known_addresses(&config)?, config, key)));
+    let otherwise = if found.is_ok() { 1 } else { USAGE };
+    let written = found.and_then(|(addresses, config, key)| match config.cluster {
         Some(_) => arguments.write_cluster(&config, key),
         None => arguments.write_group(&addresses, key),
-    };
-    match written {
-        Ok((keys, moment)) => {
-            println!(
-                "{}: {} keys, {moment}",
-                arguments.output.display(),
-                HumanCount(keys)
-            );
-            ExitCode::SUCCESS
-        }
-        Err(error) => fail(error, ExitCode::FAILURE),
-    }
+    });
+    let name = arguments.output.display();
+    let printed =
+        written.map(|(keys, moment)| println!("{name}: {} keys, {moment}", HumanCount(keys)));
+    conclude("export", printed, |error| {
+        backup::exit_code(error).unwrap_or(otherwise)
+    })
 }
 
 impl Export {

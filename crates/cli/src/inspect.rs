@@ -37,16 +37,9 @@ pub(crate) struct Inspect {
 pub(crate) fn run(arguments: &Inspect) -> ExitCode {
     let printed = describe(arguments).and_then(|(text, is_whole)| {
         output::print(text.as_bytes())?;
-        Ok(is_whole)
+        Ok(ExitCode::from(u8::from(!is_whole)))
     });
-    match printed {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(error) => {
-            eprintln!("electrode inspect: {error:#}");
-            ExitCode::from(USAGE)
-        }
-    }
+    output::conclude("inspect", printed, |_| USAGE)
 }
 
 /// The text to print, and whether every state is whole.
@@ -85,7 +78,7 @@ fn view(view: View) -> String {
     format!("{} of epoch {}", view.number(), view.epoch())
 }
 
-fn standing(standing: Standing) -> &'static str {
+pub(crate) fn standing(standing: Standing) -> &'static str {
     match standing {
         Standing::Voter => "voter",
         Standing::Learner => "learner",

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use crate::output::conclude;
 use anyhow::{Context, Result, ensure};
 use argh::FromArgs;
 use electrode_client::encryption::random;
@@ -30,13 +31,7 @@ pub(crate) struct Keygen {
 }
 
 pub(crate) fn run(arguments: &Keygen) -> ExitCode {
-    match write(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("electrode keygen: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    conclude("keygen", write(arguments), |_| 1)
 }
 
 fn write(arguments: &Keygen) -> Result<()> {

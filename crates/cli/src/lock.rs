@@ -79,18 +79,23 @@ fn complain(error: &anyhow::Error) {
 }
 
 pub(crate) fn run(arguments: &Lock) -> ExitCode {
+    ExitCode::from(act(arguments).unwrap_or_else(|(error, code)| {
+        complain(&error);
+        code
+    }))
+}
+
+/// Returns the exit code, with the error that is still to be printed.
+fn act(arguments: &Lock) -> Result<u8, (anyhow::Error, u8)> {
     if let Some(ended) = family::guard(arguments.words.get(1..).unwrap_or_default()) {
-        return ExitCode::from(ended.inspect_err(complain).unwrap_or(USAGE));
+        return ended.map_err(|error| (error, USAGE));
     }
-    let (name, store) = match prepare(arguments) {
-        Ok(prepared) => prepared,
-        Err(error) => {
-            complain(&error);
-            return ExitCode::from(USAGE);
-        }
-    };
+    let (name, store) = prepare(arguments).map_err(|error| (error, USAGE))?;
     if arguments.who {
-        return tell_holder(&store, name);
+        let holder = block_on(store.holder(name)).map_err(|error| (error.into(), NOT_HAD))?;
+        let holder = holder.ok_or_else(|| (anyhow!("{name} has no holder"), 1))?;
+        println!("{}", escape::field(holder.as_bytes()));
+        return Ok(0);
     }
     let mut options = LockOptions::default()
         .ttl(arguments.ttl.0)
@@ -98,30 +103,17 @@ pub(crate) fn run(arguments: &Lock) -> ExitCode {
     if let Some(wait) = arguments.wait {
         options = options.wait(wait.0);
     }
-    let lock = match block_on(store.lock(name, options)) {
-        Ok(lock) => lock,
-        Err(error) => {
-            complain(&error.into());
-            return ExitCode::from(NOT_HAD);
-        }
-    };
-    let ended = run_under(&lock);
-    let code = match &ended {
-        Ok(Some(code)) => ExitCode::from(*code),
-        Ok(None) => {
-            complain(&anyhow!(
-                "the lock {name} was lost, and the command was ended"
-            ));
-            return ExitCode::from(LOST);
-        }
-        Err(error) => {
-            complain(error);
-            ExitCode::from(USAGE)
-        }
+    let lock = block_on(store.lock(name, options)).map_err(|error| (error.into(), NOT_HAD))?;
+    let Some(code) = run_under(&lock)
+        .inspect_err(complain)
+        .unwrap_or(Some(USAGE))
+    else {
+        let error = anyhow!("the lock {name} was lost, and the command was ended");
+        return Err((error, LOST));
     };
     // If the group doesn't answer, the lock expires.
     let _ = block_on(lock.release());
-    code
+    Ok(code)
 }
 
 fn prepare(arguments: &Lock) -> anyhow::Result<(&str, Store)> {
@@ -139,23 +131,6 @@ fn prepare(arguments: &Lock) -> anyhow::Result<(&str, Store)> {
         arguments.client_key_file.as_ref(),
     )?;
     Ok((name, Store::new(client)))
-}
-
-fn tell_holder(store: &Store, name: &str) -> ExitCode {
-    match block_on(store.holder(name)) {
-        Ok(Some(holder)) => {
-            println!("{}", escape::field(holder.as_bytes()));
-            ExitCode::SUCCESS
-        }
-        Ok(None) => {
-            complain(&anyhow!("{name} has no holder"));
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            complain(&error.into());
-            ExitCode::from(NOT_HAD)
-        }
-    }
 }
 
 /// The name of this machine and process.

@@ -12,6 +12,7 @@ use argh::FromArgs;
 use crate::Electrode;
 use crate::arguments::USAGE;
 use crate::arguments::help::Help;
+use crate::output::conclude;
 use crate::output::print;
 
 /// Print a manual page in the format of man(1).
@@ -50,13 +51,7 @@ pub(crate) fn run(arguments: &Man) -> ExitCode {
         (None, None) => print(page::of_all(&all).as_bytes()),
         (None, Some(folder)) => write(folder, &all, &commands),
     };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("electrode man: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    conclude("man", done, |_| 1)
 }
 
 /// Writes every page under the name by which man(1) finds it.

@@ -16,13 +16,14 @@ use electrode_client::membership::{as_config, changed, check_addresses};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError, with_own_replicas};
 use electrode_replica::query::ask_group;
-use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing};
+use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId};
 use electrode_wire::{Key, Keys};
 
 use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::all_covered;
 use crate::cluster::listing::Listing;
-use crate::replica::key::group_keys;
+use crate::output::conclude;
+use crate::replica::key::{credentials, group_keys};
 use groups::Groups;
 
 /// How long the replicas have to say who the members are.
@@ -68,36 +69,28 @@ pub(crate) struct Member {
 }
 
 pub(crate) fn run(arguments: &Member) -> ExitCode {
-    match act(arguments) {
-        Ok(text) => {
-            print!("{text}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("electrode member: {error:#}");
-            exit_code(&error)
-        }
-    }
+    let printed = act(arguments).map(|text| print!("{text}"));
+    conclude("member", printed, exit_code)
 }
 
 /// The exit code of a command that wanted something of a group, and didn't get it.
-pub(crate) fn exit_code(error: &anyhow::Error) -> ExitCode {
-    ExitCode::from(match error.downcast_ref::<MembershipError>() {
+pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
+    match error.downcast_ref::<MembershipError>() {
         Some(MembershipError::Silent) => 3,
         Some(MembershipError::NoKey | MembershipError::Invalid(_)) => USAGE,
         Some(_) => 1,
         None => USAGE,
-    })
+    }
 }
 
-/// The addresses in a configuration file, and the group's key.
-pub(crate) fn addresses_and_key(
-    config: Option<PathBuf>,
-    group_key_file: Option<&Path>,
-) -> anyhow::Result<(Vec<SocketAddr>, GroupKey)> {
-    let (config, keys) = config_and_keys(config, group_key_file)?;
+/// A configuration file, and the key with which to send admin requests to its groups.
+pub(crate) fn config_and_key(
+    config: &Option<PathBuf>,
+    group_key_file: &Option<PathBuf>,
+) -> anyhow::Result<(Config, GroupKey)> {
+    let (config, keys) = config_and_keys(config.clone(), group_key_file.as_deref())?;
     let (key, encrypts) = (keys.own, config.encrypt);
-    Ok((known_addresses(&config)?, GroupKey { key, encrypts }))
+    Ok((config, GroupKey { key, encrypts }))
 }
 
 /// A configuration file, and the group's keys.
@@ -106,8 +99,8 @@ pub(crate) fn config_and_keys(
     group_key_file: Option<&Path>,
 ) -> anyhow::Result<(Config, Keys)> {
     let config = Config::load(config_path(config))?;
-    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let keys = group_keys(group_key_file, credentials.as_deref())?;
+
+    let keys = group_keys(group_key_file, credentials().as_deref())?;
     if config.encrypt && keys.own == Key::UNKEYED {
         bail!("the configuration says `encrypt`: give the group's key with --group-key-file");
     }
@@ -137,21 +130,18 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
             "expected list, add HOST:PORT, promote INDEX, remove INDEX or replace INDEX HOST:PORT"
         ),
     };
-    let (file, keys) = config_and_keys(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )?;
+    let (file, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
     let file = Listing::of(&file).config;
-    let (key, encrypts) = (keys.own, file.encrypt);
+
     let addresses = known_addresses(&file)?;
     let mut groups = Vec::new();
-    for (name, config) in all_covered(&file, ClientKey::of_group(key).as_ref())? {
+    for (name, config) in all_covered(&file, ClientKey::of_group(key.key).as_ref())? {
         let addresses = if name.is_empty() {
             addresses.clone()
         } else {
             known_addresses(&config)?
         };
-        let mut group = Membership::new(&addresses, GroupKey { key, encrypts })?;
+        let mut group = Membership::new(&addresses, key)?;
         let epoch = group
             .settled_members(ANSWER)
             .inspect_err(|_| eprint!("{name}"))?;
@@ -248,11 +238,7 @@ fn how_to_start(config: &str, index: ReplicaId) -> String {
 fn table(epoch: &Epoch) -> String {
     let mut text = format!("epoch {}\n", epoch.number);
     for member in &epoch.members {
-        let standing = match member.standing {
-            Standing::Voter => "voter",
-            Standing::Learner => "learner",
-            Standing::Former => "removed",
-        };
+        let standing = crate::inspect::standing(member.standing);
         let _ = writeln!(
             text,
             "{:<3} {:<8} {}",
@@ -264,6 +250,8 @@ fn table(epoch: &Epoch) -> String {
 
 #[cfg(test)]
 mod tests {
+    use electrode_vr::Standing;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! Standard output for commands that print a file.
 
 use std::io::{ErrorKind, Write};
+use std::process::{ExitCode, Termination};
 
 use anyhow::{Context, Result};
 
@@ -10,5 +11,20 @@ pub(crate) fn print(bytes: &[u8]) -> Result<()> {
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => result.context("standard output"),
+    }
+}
+
+/// The exit code of a command. If it has failed, prints the error, and `code` chooses.
+pub(crate) fn conclude(
+    command: &str,
+    done: Result<impl Termination>,
+    code: impl FnOnce(&anyhow::Error) -> u8,
+) -> ExitCode {
+    match done {
+        Ok(outcome) => outcome.report(),
+        Err(error) => {
+            eprintln!("electrode {command}: {error:#}");
+            ExitCode::from(code(&error))
+        }
     }
 }

@@ -278,18 +278,24 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match shards::prepare(&mut arguments) {
-        Ok(None) => {}
+    let ended = match shards::prepare(&mut arguments) {
+        Ok(None) => serve(arguments, &words),
         Ok(Some(count)) => return supervisor::run(&arguments, count, &words),
-        Err(error) => {
-            words.last(&format!("{error:#}"));
-            return ExitCode::from(USAGE);
-        }
-    }
-    if let Err(error) = signals::start().and_then(|()| spreading::start(&arguments)) {
-        words.last(&format!("handling signals: {error}"));
-        return ExitCode::FAILURE;
-    }
+        Err(error) => Err((format!("{error:#}"), USAGE)),
+    };
+    let Err((why, code)) = ended else {
+        words.end();
+        return ExitCode::SUCCESS;
+    };
+    words.last(&why);
+    ExitCode::from(code)
+}
+
+/// Runs one replica until it stops. The error has the last line of the log, and the exit code.
+fn serve(arguments: Replica, words: &log::Words) -> Result<(), (String, u8)> {
+    signals::start()
+        .and_then(|()| spreading::start(&arguments))
+        .map_err(|error| (format!("handling signals: {error}"), 1))?;
     // Where huge pages are always on, the kernel would refill the gaps that the allocator has returned.
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
         tracing::warn!(
@@ -297,26 +303,20 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         );
     }
     #[cfg(feature = "mimalloc")]
-    if let Err(error) = allocator::return_freed_memory() {
-        words.last(&format!(
-            "starting the thread that returns freed memory: {error}"
-        ));
-        return ExitCode::FAILURE;
-    }
+    allocator::return_freed_memory().map_err(|error| {
+        let why = format!("starting the thread that returns freed memory: {error}");
+        (why, 1)
+    })?;
     let prepared = resp::ServerOptions::new(&arguments)
         .and_then(|options| Checked::new(&arguments).map(|checked| (options, checked)));
-    let (options, checked) = match prepared {
-        Ok(prepared) => prepared,
-        Err(error) => {
-            words.last(&format!("{error:#}"));
-            // The resolver may know the name at the next start, or the network may be up.
-            let may_pass = matches!(
-                error.downcast_ref(),
-                Some(RunError::Resolve(ResolveError::Unknown { .. }) | RunError::Replica(_))
-            );
-            return ExitCode::from(if may_pass { 1 } else { USAGE });
-        }
-    };
+    let (options, checked) = prepared.map_err(|error| {
+        // The resolver may know the name at the next start, or the network may be up.
+        let may_pass = matches!(
+            error.downcast_ref(),
+            Some(RunError::Resolve(ResolveError::Unknown { .. }) | RunError::Replica(_))
+        );
+        (format!("{error:#}"), if may_pass { 1 } else { USAGE })
+    })?;
     let first = options
         .as_ref()
         .map_or(arguments.quota(), |options| options.first);
@@ -331,41 +331,28 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         let options = options.in_cluster(&arguments, &checked.config, file);
         options.start(own, store.clone(), reloads.clone())
     };
-    let server = match options.map(start).transpose() {
-        Ok(server) => server,
-        Err(error) => {
-            let flag = match error.downcast_ref::<StartError>() {
-                Some(error) if error.is_sentinel => "--resp-sentinel ",
-                _ if arguments.resp.is_some() => "--resp ",
-                _ => "",
-            };
-            words.last(&format!("{flag}{error}"));
-            return ExitCode::FAILURE;
-        }
-    };
-    let on_sighup = reload::on_sighup(&words, reloads);
+    let server = options.map(start).transpose().map_err(|error| {
+        let flag = match error.downcast_ref::<StartError>() {
+            Some(error) if error.is_sentinel => "--resp-sentinel ",
+            _ if arguments.resp.is_some() => "--resp ",
+            _ => "",
+        };
+        (format!("{flag}{error}"), 1)
+    })?;
+    let on_sighup = reload::on_sighup(words, reloads);
     let ended = match server {
-        None => builder(Null::default(), arguments, (checked, first), &words)
+        None => builder(Null::default(), arguments, (checked, first), words)
             .on_reload(on_sighup)
             .run(),
-        Some(port) => builder(store, arguments, (checked, first), &words)
+        Some(port) => builder(store, arguments, (checked, first), words)
             .on_reload(on_sighup)
             .run_with_redis_port(Box::new(port)),
     };
-    match ended {
-        Ok(()) => {
-            words.end();
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            words.last(&error.to_string());
-            if matches!(error, RunError::Replica(error) if error.wants_a_person()) {
-                // Another start would end alike, and after this code the units try none.
-                return ExitCode::from(2);
-            }
-            ExitCode::FAILURE
-        }
-    }
+    ended.map_err(|error| match &error {
+        // Another start would end alike, and after this code the units try none.
+        RunError::Replica(cause) if cause.wants_a_person() => (error.to_string(), USAGE),
+        _ => (error.to_string(), 1),
+    })
 }
 
 /// The first of the directories that systemd names in this variable.
@@ -399,7 +386,6 @@ struct Checked {
     replicas: Vec<SocketAddr>,
     key_file: Option<PathBuf>,
     client_keys: Option<PathBuf>,
-    http: Option<SocketAddr>,
     watchdog: Option<Duration>,
     timeout_factor: u32,
 }
@@ -448,9 +434,8 @@ impl Checked {
             }
             _ => {}
         }
-        let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-        let credentials = credentials.as_deref();
-        let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials)?;
+        let credentials = key::credentials();
+        let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
         let state_dir = arguments.state_dir();
         let replicas = electrode::replica_addresses(&config, index, &state_dir, keys.own)?;
         sentinel::check_family(
@@ -460,10 +445,10 @@ impl Checked {
         )?;
         Ok(Checked {
             // A credential that says `none` has no key to read.
-            key_file: key::key_file(arguments.group_key_file.clone(), credentials)
+            key_file: key::key_file(arguments.group_key_file.clone())
                 .filter(|_| keys.own != Key::UNKEYED),
-            client_keys: key::client_keys(arguments.client_keys.clone(), credentials),
-            http: arguments.http,
+            client_keys: key::file_or_credential(&arguments.client_keys, key::CLIENTS),
+
             watchdog: watchdog(arguments.watchdog_seconds)?,
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
             replicas,
@@ -514,7 +499,7 @@ fn builder<S: StateMachine>(
     if let Some(file) = checked.client_keys {
         builder = builder.client_keys_file(file);
     }
-    if let Some(address) = checked.http {
+    if let Some(address) = arguments.http {
         builder = builder.metrics(address);
     }
     if let Some(timeout) = checked.watchdog {

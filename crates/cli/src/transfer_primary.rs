@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use argh::FromArgs;
-use electrode_client::{GroupKey, Membership};
+use electrode_client::Membership;
 
 use crate::arguments::Time;
 use crate::cluster::{covered, shares_machines};
-use crate::member::{config_and_keys, exit_code, known_addresses, replica};
+use crate::member::{config_and_key, exit_code, known_addresses, replica};
+use crate::output::conclude;
 
 /// Move the leadership to another replica, for example before maintenance.
 #[derive(FromArgs, Debug)]
@@ -41,24 +42,15 @@ pub(crate) struct TransferPrimary {
 }
 
 pub(crate) fn run(arguments: &TransferPrimary) -> ExitCode {
-    match transfer(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("electrode transfer-primary: {error:#}");
-            exit_code(&error)
-        }
-    }
+    conclude("transfer-primary", transfer(arguments), exit_code)
 }
 
 fn transfer(arguments: &TransferPrimary) -> anyhow::Result<()> {
     let to = arguments.to.as_deref().map(replica).transpose()?;
-    let (file, keys) = config_and_keys(
-        arguments.config.clone(),
-        arguments.group_key_file.as_deref(),
-    )?;
-    let (key, encrypts) = (keys.own, file.encrypt);
+    let (file, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
+
     for (name, config) in covered(&file) {
-        let mut group = Membership::new(&known_addresses(&config)?, GroupKey { key, encrypts })?;
+        let mut group = Membership::new(&known_addresses(&config)?, key)?;
         let leads = group
             .hand_over(to, arguments.timeout.0)
             .inspect_err(|_| eprint!("{name}"))?;

@@ -11,7 +11,7 @@ use electrode::store::{Change, Store, StoreError, Value, block_on};
 use serde_json::json;
 
 use crate::arguments::{USAGE, config_path};
-use crate::client::Printer;
+use crate::client::{Printer, merge};
 use crate::cluster::shares_machines;
 use crate::connect::connect;
 use crate::escape;
@@ -150,15 +150,9 @@ fn print(printer: Printer, change: &Change) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     if printer.json {
         let mut object = json!({"number": change.number, "change": what});
-        let parts = [("key", Some(&change.key)), ("value", value)];
-        for (name, bytes) in parts {
-            let part = bytes.map(|bytes| printer.object(name, bytes));
-            if let (Some(object), Some(part)) = (
-                object.as_object_mut(),
-                part.as_ref().and_then(|part| part.as_object()),
-            ) {
-                object.extend(part.clone());
-            }
+        object = merge(object, printer.object("key", &change.key));
+        if let Some(value) = value {
+            object = merge(object, printer.object("value", value));
         }
         return writeln!(out, "{}", escape::json(&object));
     }

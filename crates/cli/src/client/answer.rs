@@ -67,8 +67,11 @@ pub(crate) struct Printer {
 impl Printer {
     /// Prints an answer and returns its exit code.
     pub(super) fn answer(&self, answer: &Answer) -> ExitCode {
-        let (code, text, object) = match answer {
-            Answer::Value(Some(value)) => (0, self.value(value), self.object("value", value)),
+        let (text, object) = match answer {
+            Answer::Value(Some(value)) => {
+                let object = merge(json!({"found": true}), self.object("value", value));
+                (self.value(value), object)
+            }
             Answer::Value(None) => return self.no("not found", json!({"found": false})),
             Answer::Deleted(false) => return self.no("not found", json!({"deleted": false})),
             Answer::Mismatch(None) => {
@@ -86,14 +89,10 @@ impl Printer {
                 self.problem("the key or value is longer than the store allows", false);
                 return ExitCode::from(crate::arguments::USAGE);
             }
-            Answer::Ok => (0, b"ok".to_vec(), json!({"ok": true})),
-            Answer::Deleted(true) => (0, b"ok".to_vec(), json!({"deleted": true})),
-            Answer::Length(length) => (
-                0,
-                length.to_string().into_bytes(),
-                json!({"length": length}),
-            ),
-            Answer::Count(count) => (0, count.to_string().into_bytes(), json!({"count": count})),
+            Answer::Ok => (b"ok".to_vec(), json!({"ok": true})),
+            Answer::Deleted(true) => (b"ok".to_vec(), json!({"deleted": true})),
+            Answer::Length(length) => (length.to_string().into_bytes(), json!({"length": length})),
+            Answer::Count(count) => (count.to_string().into_bytes(), json!({"count": count})),
             Answer::Taken(first, last) => {
                 let text = if first == last {
                     first.to_string()
@@ -101,16 +100,11 @@ impl Printer {
                     format!("{first} {last}")
                 };
                 let object = json!({"first": first, "last": last});
-                (0, text.into_bytes(), object)
+                (text.into_bytes(), object)
             }
         };
-        let object = if matches!(answer, Answer::Value(_)) {
-            merge(json!({"found": true}), object)
-        } else {
-            object
-        };
         self.line(&text, &object);
-        ExitCode::from(code)
+        ExitCode::SUCCESS
     }
 
     /// Prints the entries of a scan, a line each: key, tab, value. A key that is no string has only
@@ -203,7 +197,7 @@ impl Printer {
     }
 }
 
-fn merge(first: Value, second: Value) -> Value {
+pub(crate) fn merge(first: Value, second: Value) -> Value {
     match (first, second) {
         (Value::Object(first), Value::Object(second)) => {
             Value::Object(first.into_iter().chain(second).collect())

@@ -9,9 +9,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use electrode::{Client, ClientKey, Config};
 use electrode_redis_machine::settings::catalog::{Action, Expected};
 use electrode_redis_server::cluster::{Calls, Change, Fetched, Outgoing, Plan, Times, To, is_read};
-use electrode_store::cluster::{Op, Shard, Standing};
+use electrode_store::cluster::{Shard, Standing};
 use electrode_vr::Time;
 
+use super::fetch_report;
 use super::shards::Shards;
 use super::{RETRY, client};
 use crate::admin_request::{Failure, random};
@@ -79,10 +80,7 @@ pub(crate) fn complete(
 
 /// Waits until all these shards have the latest version that one of them has now.
 pub(crate) fn wait_copied(clients: &BTreeMap<Shard, Client>, timeout: Duration) -> Result<()> {
-    let version = |client: &Client| {
-        let result = smol::block_on(client.read(Op::Report.encode(0, false)))?;
-        anyhow::Ok(Fetched::decode(&result).and_then(|report| report.version()))
-    };
+    let version = |client| fetch_report(client).map(|report| report?.version());
     let latest = clients.values().try_fold(None, |latest, client| {
         version(client).map(|own| own.max(latest))
     })?;

@@ -155,13 +155,14 @@ impl<'a> Resizing<'a> {
         self.wait(1, || {
             let (answers, state) = (self.status(0), shards.survey(0)?.cluster);
             for Answer { index, report, votes, .. } in &answers {
-                let most = report.as_ref().ok().and_then(|report| report.cluster.as_ref()?.most_shards);
+                let cluster = report.as_ref().ok().and_then(|report| report.cluster.as_ref());
+                let most = cluster.and_then(|cluster| cluster.most_shards);
                 let Some(most) = most.filter(|_| *votes) else {
                     return Ok(Some(format!("a new shard needs every machine, and machine {index} is down, is a learner, or runs without the line `shards`")));
                 };
                 ensure!(count <= most, Failure::Refused(format!("the ports of machine {index} suffice for {most} shards: move them further apart")));
                 // A shard that is being removed has its ports for a moment longer.
-                let blocked = report.as_ref().ok().and_then(|report| report.cluster.as_ref()).and_then(|cluster| cluster.blocked_shard.zip(cluster.blocked_port));
+                let blocked = cluster.and_then(|cluster| cluster.blocked_shard.zip(cluster.blocked_port));
                 if let Some((shard, port)) = blocked.filter(|(shard, _)| *shard < count) {
                     return Ok(Some(format!("shard {shard} needs the port {port}, which is in use on machine {index}: free it, or move the replicas' ports. Nothing was changed")));
                 }

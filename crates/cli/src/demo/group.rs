@@ -5,10 +5,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use electrode_load::bench::BenchReport;
 use electrode_local::cpu;
 use electrode_replica::StatusReport;
 
-use super::report::{Attach, Bench, Counters, Run, add, difference};
+use super::report::{Attach, Counters, Run, add, difference};
 use super::testbed::Testbed;
 
 /// The time limit for a new group to become ready, and for its replicas to agree after a load.
@@ -88,7 +89,7 @@ impl Group {
 
     /// Puts the group under the load of this many clients. Each waits for its reply before it sends
     /// the next request.
-    pub(super) fn load(&self, op: Op, clients: usize, duration: Duration) -> Result<Bench> {
+    pub(super) fn load(&self, op: Op, clients: usize, duration: Duration) -> Result<BenchReport> {
         let op: &[&str] = match op {
             Op::Echo => &["--op", "echo"],
             Op::Put => &["--op", "put", "--read-share", "0"],

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::group::Op;
 
@@ -88,17 +88,6 @@ pub(super) struct Attach {
     pub(super) ingress: String,
     /// `tcx`, `clsact` or `off`.
     pub(super) tc: String,
-}
-
-/// The fields of `electrode bench --json` that the demo needs.
-#[derive(Clone, Debug, Deserialize)]
-pub(super) struct Bench {
-    pub(super) requests: u64,
-    pub(super) requests_per_s: f64,
-    pub(super) p50_us: f64,
-    pub(super) p99_us: f64,
-    pub(super) replies_verified: u64,
-    pub(super) errors: u64,
 }
 
 impl Run {

@@ -1,7 +1,8 @@
 //! One line of the doctor's report.
 
 /// The consequence of a finding for the fast path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(into = "&str")]
 pub(super) enum Verdict {
     /// As it should be.
     Ok,
@@ -12,7 +13,7 @@ pub(super) enum Verdict {
 }
 
 /// The result of one check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Finding {
     pub(super) verdict: Verdict,
     /// The checked thing.
@@ -23,9 +24,9 @@ pub(super) struct Finding {
     pub(super) remedy: Option<String>,
 }
 
-impl Verdict {
-    pub(super) fn word(self) -> &'static str {
-        match self {
+impl From<Verdict> for &str {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
             Verdict::Ok => "ok",
             Verdict::NotOk => "not ok",
             Verdict::Note => "note",

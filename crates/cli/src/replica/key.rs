@@ -11,26 +11,35 @@ use electrode_wire::{Key, Keys};
 /// The credential's name in `$CREDENTIALS_DIRECTORY`.
 const CREDENTIAL: &str = "group-key";
 
+/// The directory of the files that systemd passes to the service.
+pub(crate) fn credentials() -> Option<PathBuf> {
+    std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from)
+}
+
+/// A file that systemd passes to the service.
+pub(super) fn credential(name: &str) -> Option<PathBuf> {
+    Some(credentials()?.join(name)).filter(|file| file.exists())
+}
+
 /// The file that the keys are from, if there is one.
-pub(crate) fn key_file(named: Option<PathBuf>, credentials: Option<&Path>) -> Option<PathBuf> {
-    let credential = credentials.map(|folder| folder.join(CREDENTIAL));
-    named.or(credential.filter(|file| file.exists()))
+pub(super) fn key_file(named: Option<PathBuf>) -> Option<PathBuf> {
+    named.or_else(|| credential(CREDENTIAL))
 }
 
 /// The credential with the keys of clients.
-const CLIENTS: &str = "client-keys";
+pub(super) const CLIENTS: &str = "client-keys";
 
 /// Whether a credential only says `none`: the unit asks for it, but the machine has no such file. An
 /// empty file is a mistake.
-pub(super) fn is_none(credential: &Path) -> bool {
+fn is_none(credential: &Path) -> bool {
     let text = text::read(credential, Comments::Separate);
     text.is_ok_and(|text| text.trim().eq_ignore_ascii_case("none"))
 }
 
-/// The file with the keys of clients, if there is one.
-pub(crate) fn client_keys(named: Option<PathBuf>, credentials: Option<&Path>) -> Option<PathBuf> {
-    let credential = credentials.map(|folder| folder.join(CLIENTS));
-    named.or(credential.filter(|file| file.exists() && !is_none(file)))
+/// The file that a flag names, or else a credential that doesn't say `none`.
+pub(super) fn file_or_credential(named: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
+    let of_unit = || credential(name).filter(|file| !is_none(file));
+    named.clone().or_else(of_unit)
 }
 
 /// The keys from the file `named`, else from the credentials, else none.

@@ -29,7 +29,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::Replica;
 use super::app::App;
 use super::flags::{Flags, Quota, Writer};
-use super::key::{client_keys, is_none};
+use super::key::{CLIENTS, credential, file_or_credential};
 use super::reload::Reloads;
 use super::reserve::Reserve;
 use super::resources::{Needs, Resources};
@@ -80,9 +80,7 @@ impl Files for OwnFiles {
 
 /// A backup's Redis server is a client of the primary like others: it needs a key that may do everything.
 fn check_key(arguments: &Replica) -> anyhow::Result<()> {
-    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    let file = client_keys(arguments.client_keys.clone(), credentials.as_deref());
-    let Some(file) = file else {
+    let Some(file) = file_or_credential(&arguments.client_keys, CLIENTS) else {
         return Ok(());
     };
     let name = file.display();
@@ -93,17 +91,9 @@ fn check_key(arguments: &Replica) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A file that systemd passes to the service.
-pub(super) fn credential(name: &str) -> Option<PathBuf> {
-    let directory = PathBuf::from(std::env::var_os("CREDENTIALS_DIRECTORY")?);
-    Some(directory.join(name)).filter(|file| file.exists())
-}
-
 /// The certificate, if connections are to be encrypted.
 fn tls(arguments: &Replica) -> anyhow::Result<Option<Tls>> {
-    let file = arguments.resp_tls.clone();
-    let unit = || credential("resp-tls").filter(|file| !is_none(file));
-    let Some(file) = file.or_else(unit) else {
+    let Some(file) = file_or_credential(&arguments.resp_tls, "resp-tls") else {
         if arguments.resp_tls_clients.is_some() {
             bail!("--resp-tls-clients is given, but no --resp-tls");
         }

@@ -9,8 +9,7 @@ use electrode_redis_machine::settings::password_rule;
 use electrode_redis_server::Addresses;
 
 use super::Replica;
-use super::key::is_none;
-use super::resp::credential;
+use super::key::file_or_credential;
 
 /// The longest password, in bytes.
 const PASSWORD_BYTES: usize = 512;
@@ -83,11 +82,8 @@ pub(super) fn check_family(
 
 /// The users of the Sentinel port.
 pub(super) fn users(arguments: &Replica) -> anyhow::Result<Users> {
-    let of_unit = || credential("resp-sentinel-password").filter(|file| !is_none(file));
-    let file = arguments
-        .resp_sentinel_password_file
-        .clone()
-        .or_else(of_unit);
+    let named = &arguments.resp_sentinel_password_file;
+    let file = file_or_credential(named, "resp-sentinel-password");
     let Some(file) = file.filter(|_| arguments.resp_sentinel.is_some()) else {
         return Ok(Users::default());
     };

@@ -7,13 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use electrode_client::{GroupKey, Membership};
+use electrode_client::Membership;
 use electrode_replica::query::ask_group;
 use electrode_vr::{ReplicaId, Standing};
 
 use super::Replica;
 use super::shards::{machine_of, of_shard};
-use crate::member::config_and_keys;
+use crate::member::config_and_key;
 
 /// The pause between two looks at the group. It doubles with each request for the lead, up to the second value, so
 /// that a replica which keeps losing it does little harm.
@@ -33,11 +33,7 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
         let (mut pause, mut asked) = (PAUSES[0], Instant::now());
         loop {
             thread::sleep(pause);
-            match take_lead(
-                (config.clone(), key_file.as_deref()),
-                (&machine, shard, own),
-                timeout,
-            ) {
+            match take_lead((&config, &key_file), (&machine, shard, own), timeout) {
                 Ok(true) => (pause, asked) = (PAUSES[1].min(2 * pause), Instant::now()),
                 Ok(false) if asked.elapsed() > 4 * pause => pause = PAUSES[0].max(pause / 2),
                 Ok(false) => {}
@@ -53,20 +49,14 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
 
 /// Returns whether this replica has asked for the lead.
 fn take_lead(
-    (config, key_file): (Option<PathBuf>, Option<&Path>),
+    (config, key_file): (&Option<PathBuf>, &Option<PathBuf>),
     (machine, shard, own): (&Path, u16, ReplicaId),
     timeout: Duration,
 ) -> Result<bool> {
-    let (config, keys) = config_and_keys(config, key_file)?;
+    let (config, key) = config_and_key(config, key_file)?;
     let config = of_shard(config, machine, Some(shard))?;
     let (addresses, _) = config.resolve_known()?;
-    let mut group = Membership::new(
-        &addresses,
-        GroupKey {
-            key: keys.own,
-            encrypts: config.encrypt,
-        },
-    )?;
+    let mut group = Membership::new(&addresses, key)?;
     let epoch = group.members(timeout)?;
     let voters: Vec<_> = epoch
         .members

@@ -1,5 +1,6 @@
 //! Prints the answers as a table, with longer texts below it.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use electrode_replica::OPEN_PORT;
@@ -27,7 +28,9 @@ pub(super) fn render(answers: &[Answer], health: &Health) -> String {
     let mut text = aligned(&rows);
     for answer in answers {
         if let Ok(report) = &answer.report {
-            details(answer.index, report, &mut text);
+            for line in details(answer.index, report) {
+                let _ = writeln!(text, "  {}: {line}", answer.index);
+            }
         }
     }
     releases(answers, &mut text);
@@ -153,47 +156,43 @@ fn has_long_round_trip(report: &StatusReport) -> bool {
         && slow.iter().sum::<u64>() >= 100
 }
 
-fn details(index: usize, report: &StatusReport, text: &mut String) {
+fn details(index: usize, report: &StatusReport) -> Vec<String> {
+    let mut lines = Vec::new();
     if usize::from(report.index) != index {
-        let _ = writeln!(
-            text,
-            "  {index}: reports being replica {}: is its configuration different?",
+        lines.push(format!(
+            "reports being replica {}: is its configuration different?",
             report.index
-        );
+        ));
     }
     if let Some(reason) = &report.reason {
-        let _ = writeln!(text, "  {index}: {}: {reason}", report.status);
+        lines.push(format!("{}: {reason}", report.status));
     }
     if report.durability == "adaptive" && report.role == "primary" {
         let (rule, ops) = (&report.commits_by, report.unsynced_ops);
         let reason = report.disks_reason.as_ref();
         let reason = reason.map_or(String::new(), |why| format!(" ({why})"));
-        let _ = writeln!(
-            text,
-            "  {index}: writes commit by {rule}{reason}; {ops} committed ops aren't synced here yet"
-        );
+        lines.push(format!(
+            "writes commit by {rule}{reason}; {ops} committed ops aren't synced here yet"
+        ));
     }
     if report.backup_leases && report.reads > 0 {
         let holds = if report.holds_lease { "a" } else { "no" };
         let share = report.local_reads.saturating_mul(100) / report.reads;
-        let _ = writeln!(
-            text,
-            "  {index}: holds {holds} lease; {share} % of its {} reads were local",
+        lines.push(format!(
+            "holds {holds} lease; {share} % of its {} reads were local",
             report.reads
-        );
+        ));
     }
     for member in &report.level_awaits {
-        let _ = writeln!(
-            text,
-            "  {index}: the group stays at feature level {} until replica {member} takes part with this release. Start, upgrade or remove that replica",
+        lines.push(format!("the group stays at feature level {} until replica {member} takes part with this release. Start, upgrade or remove that replica",
             report.level
-        );
+        ));
     }
     for file in &report.outvoted_files {
-        let _ = writeln!(text, "  {index}: an outvoted state is in {file}");
+        lines.push(format!("an outvoted state is in {file}"));
     }
     if let Some(why) = &report.outvoted_error {
-        let _ = writeln!(text, "  {index}: can't save its outvoted state: {why}");
+        lines.push(format!("can't save its outvoted state: {why}"));
     }
     for peer in report
         .peers
@@ -201,65 +200,56 @@ fn details(index: usize, report: &StatusReport, text: &mut String) {
         .filter(|it| it.heard_ms.is_some_and(|ms| ms < 1000))
     {
         if let Some(why) = &peer.stream_error {
-            let _ = writeln!(
-                text,
-                "  {index}: long messages to replica {} are slow: no TCP stream ({why}). Allow TCP to {}, or upgrade it",
+            lines.push(format!("long messages to replica {} are slow: no TCP stream ({why}). Allow TCP to {}, or upgrade it",
                 peer.index, peer.address
-            );
+            ));
         }
     }
     if has_long_round_trip(report) {
-        let _ = writeln!(
-            text,
-            "  {index}: no commit took less than 0.5 ms, and reads wait for the same round trip; see read leases in docs/concepts.md"
-        );
+        lines.push("no commit took less than 0.5 ms, and reads wait for the same round trip; see read leases in docs/concepts.md".into());
     }
     for (program, counters) in &report.counters {
-        let counters: Vec<String> = counters
-            .iter()
-            .map(|(name, value)| format!("{name} {value}"))
-            .collect();
-        let _ = writeln!(text, "  {index}: {program}: {}", counters.join(", "));
+        lines.push(format!("{program}: {}", listed(counters)));
     }
     if let Some(durable) = report.durable {
         let (writes, syncs) = (report.driver.disk_writes, report.driver.disk_syncs);
-        let _ = writeln!(
-            text,
-            "  {index}: on disk up to op {durable}: {writes} writes, {syncs} syncs"
-        );
+        lines.push(format!(
+            "on disk up to op {durable}: {writes} writes, {syncs} syncs"
+        ));
         if report.refused_by_disk > 0 {
             let refused = report.refused_by_disk;
-            let _ = writeln!(
-                text,
-                "  {index}: {refused} Prepares refused: too many ops were waiting for the disk"
-            );
+            lines.push(format!(
+                "{refused} Prepares refused: too many ops were waiting for the disk"
+            ));
         }
     } else {
-        let _ = writeln!(text, "  {index}: log in {}", report.durability);
+        lines.push(format!("log in {}", report.durability));
     }
     let driver = &report.driver;
-    let _ = writeln!(
-        text,
-        "  {index}: user space: in {}, out {}, requests {}, system calls {}",
+    lines.push(format!(
+        "user space: in {}, out {}, requests {}, system calls {}",
         driver.packets_in, driver.packets_out, driver.requests, driver.syscalls
-    );
+    ));
     if !driver.dropped.is_empty() {
-        let dropped: Vec<String> = driver
-            .dropped
-            .iter()
-            .map(|(name, count)| format!("{name} {count}"))
-            .collect();
-        let _ = writeln!(text, "  {index}: dropped: {}", dropped.join(", "));
+        lines.push(format!("dropped: {}", listed(&driver.dropped)));
     }
     if matches!(&*report.encryption, "optional" | "required") {
-        let _ = writeln!(text, "  {index}: encryption {}", report.encryption);
+        lines.push(format!("encryption {}", report.encryption));
     }
     if report.bypasses_users {
-        let _ = writeln!(text, "  {index}: warning: {OPEN_PORT}");
+        lines.push(format!("warning: {OPEN_PORT}"));
     }
     for notice in &report.notices {
-        let _ = writeln!(text, "  {index}: latest {notice}");
+        lines.push(format!("latest {notice}"));
     }
+    lines
+}
+
+fn listed(counters: &BTreeMap<String, u64>) -> String {
+    let each = counters
+        .iter()
+        .map(|(name, count)| format!("{name} {count}"));
+    each.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -275,8 +265,7 @@ mod tests {
             let mut report = StatusReport::default();
             (report.role, report.read_leases) = ("primary".into(), read_leases);
             report.commit_times = vec![0, 0, 0, quick, 40, 60];
-            let mut text = String::new();
-            details(0, &report, &mut text);
+            let text = details(0, &report).join("\n");
             assert_eq!(text.contains("read leases"), is_named, "{text}");
         }
     }
