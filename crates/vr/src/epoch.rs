@@ -7,9 +7,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{
-    ClientId, Digest, MAX_REPLICAS, Nonce, OpNumber, ReplicaId, RequestNumber, UnixTime, View,
-};
+use crate::ids::{ClientId, Digest, MAX_REPLICAS, Nonce, OpNumber, ReplicaId, RequestNumber, View};
 use crate::message::{Entry, at_once};
 
 /// No group has more epochs. Their views have to fit in 62 bits.
@@ -260,6 +258,20 @@ impl Epoch {
         self.members.iter().find(|it| it.replica == replica)
     }
 
+    /// The voters and learners.
+    pub fn current(&self) -> impl Iterator<Item = &Member> {
+        self.members
+            .iter()
+            .filter(|member| member.standing != Standing::Former)
+    }
+
+    /// The voter or learner with this index.
+    #[must_use]
+    pub fn current_member(&self, replica: ReplicaId) -> Option<&Member> {
+        self.member(replica)
+            .filter(|member| member.standing != Standing::Former)
+    }
+
     /// The epoch from which this member's present incarnation holds its index.
     #[must_use]
     pub fn incarnation(&self, replica: ReplicaId) -> u32 {
@@ -285,11 +297,9 @@ impl Epoch {
     /// Whether the replica with this index is a member, and was one in this epoch already, at the
     /// same address.
     pub(crate) fn has_stayed(&self, member: &Member) -> bool {
-        let before = self.member(member.replica);
-        before.is_some_and(|before| {
-            let follows = |it: &Member| it.standing != Standing::Former;
-            follows(before) && follows(member) && before.address == member.address
-        })
+        let before = self.current_member(member.replica);
+        member.standing != Standing::Former
+            && before.is_some_and(|before| before.address == member.address)
     }
 
     /// The members of the next epoch, if these are wanted. Members that are missing there are
@@ -357,8 +367,7 @@ impl Epoch {
         replica: ReplicaId,
         address: String,
     ) -> Result<Vec<Member>, String> {
-        let follows = |it: &&Member| it.standing != Standing::Former;
-        let mut members: Vec<Member> = self.members.iter().filter(follows).cloned().collect();
+        let mut members: Vec<Member> = self.current().cloned().collect();
         let moved = members.iter_mut().find(|member| member.replica == replica);
         match moved {
             Some(member) => member.address = address,
@@ -376,12 +385,11 @@ impl Epoch {
     /// operations.
     pub(crate) fn change(&self, members: &[Member], level: u32) -> Entry {
         let op = postcard::to_allocvec(&(members, level)).expect("memory takes a list");
-        Entry {
-            client: ClientId::GROUP,
-            request: RequestNumber(u64::from(self.number) + 1),
-            time: UnixTime::default(),
-            op: op.into(),
-        }
+        Entry::untimed(
+            ClientId::GROUP,
+            RequestNumber(u64::from(self.number) + 1),
+            op.into(),
+        )
     }
 
     /// As [`Epoch::change`], and a new incarnation takes the index of `replica`. Earlier releases
@@ -401,7 +409,7 @@ impl Epoch {
         let follows = |it: &&Member| it.standing != Standing::Former;
         let incarnations = members.iter().filter(follows).map(|member| {
             let replica = member.replica;
-            let added = self.member(replica).filter(follows).is_none();
+            let added = self.current_member(replica).is_none();
             match added || replaced == [replica.0] {
                 true => (replica, number),
                 false => (replica, self.incarnation(replica)),

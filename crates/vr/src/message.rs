@@ -13,6 +13,7 @@ mod state_transfer;
 mod view_change;
 
 use alloc::sync::Arc;
+use core::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +69,17 @@ impl Entry {
     /// The bit of a write's request number by which the log's digest takes the op's XXH3 (protocol.md,
     /// rule 13). No session counts that far.
     const BULK: u64 = 1 << 62;
+
+    /// An entry that isn't ordered yet, and so has no time.
+    #[inline]
+    pub(crate) fn untimed(client: ClientId, request: RequestNumber, op: Payload) -> Entry {
+        Entry {
+            client,
+            request,
+            time: UnixTime::default(),
+            op,
+        }
+    }
 
     fn is_write(&self) -> bool {
         let is_of_session = self.client != ClientId::NOBODY && self.client < ClientId::MIGRATED;
@@ -241,11 +253,21 @@ impl Message {
     }
 }
 
-/// An answer to a client.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Reply {
+/// An answer to a client, which shares its result with the client table.
+pub type Reply = ReplyOf<Arc<[u8]>>;
+
+/// A [`Reply`] that borrows its result, from a datagram for example.
+pub type ReplyRef<'a> = ReplyOf<&'a [u8]>;
+
+/// An answer to a client, with a result of type `B`. Its encoding is the body of a reply on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound(
+    serialize = "B: Deref<Target = [u8]>",
+    deserialize = "B: From<&'de [u8]>"
+))]
+pub enum ReplyOf<B> {
     /// The request was executed, once; this is the state machine's result.
-    Done(#[serde(with = "at_once")] Arc<[u8]>),
+    Done(#[serde(with = "at_once")] B),
     /// This replica isn't the primary: ask the primary of `view` (the header carries the view).
     NotPrimary,
     /// The primary can't take more now: ask again after the hint.
@@ -277,6 +299,44 @@ pub enum Reply {
         length: u64,
     },
     /// The request is committed with this number ([`Context::op`](crate::Context::op)), and will be
-    /// executed. Only a primary's kernel says this, to a client that needs no result.
+    /// executed. Only a primary's kernel says this, to a client that needs no result. It has no
+    /// body: the number is the header's op.
+    #[serde(skip)]
     Committed(OpNumber),
+}
+
+impl<B: Deref<Target = [u8]>> ReplyOf<B> {
+    /// The same reply, whose result is borrowed from this one's, or copied.
+    fn convert<'a, C: From<&'a [u8]>>(&'a self) -> ReplyOf<C> {
+        match *self {
+            ReplyOf::Done(ref result) => ReplyOf::Done(C::from(result)),
+            ReplyOf::NotPrimary => ReplyOf::NotPrimary,
+            ReplyOf::Busy { retry_after_ms } => ReplyOf::Busy { retry_after_ms },
+            ReplyOf::NoSession => ReplyOf::NoSession,
+            ReplyOf::TooLarge { limit } => ReplyOf::TooLarge { limit },
+            ReplyOf::Unavailable => ReplyOf::Unavailable,
+            ReplyOf::NotRead => ReplyOf::NotRead,
+            ReplyOf::Registered(client) => ReplyOf::Registered(client),
+            ReplyOf::Forbidden => ReplyOf::Forbidden,
+            ReplyOf::ResultTooLarge { length } => ReplyOf::ResultTooLarge { length },
+            ReplyOf::Committed(op) => ReplyOf::Committed(op),
+        }
+    }
+
+    /// The body of this reply, at the start of `buffer`; `None` if it doesn't fit.
+    pub fn encode_into(self, buffer: &mut [u8]) -> Option<&[u8]> {
+        postcard::to_slice(&self, buffer).ok().map(|body| &*body)
+    }
+}
+
+impl<'a> From<&'a Reply> for ReplyRef<'a> {
+    fn from(reply: &'a Reply) -> ReplyRef<'a> {
+        reply.convert()
+    }
+}
+
+impl From<ReplyRef<'_>> for Reply {
+    fn from(reply: ReplyRef<'_>) -> Reply {
+        reply.convert()
+    }
 }

@@ -4,7 +4,7 @@
 //! entry, or follows from the entries before it. The age of a session is an op number, not a time:
 //! the primary says up to which op everything is long past by its clock.
 
-use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Token, UnixTime};
+use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Token};
 use crate::message::Entry;
 
 /// Bytes of a registration's op: class, `idle`, `unused`, each little-endian.
@@ -30,12 +30,7 @@ impl Registration {
         let words = [self.class.0, self.idle.0, self.unused.0];
         let op: crate::Payload = words.iter().flat_map(|word| word.to_le_bytes()).collect();
         debug_assert_eq!(op.len(), BYTES);
-        Entry {
-            client: ClientId::NOBODY,
-            request: RequestNumber(self.token.0),
-            time: UnixTime::default(),
-            op,
-        }
+        Entry::untimed(ClientId::NOBODY, RequestNumber(self.token.0), op)
     }
 
     /// The registration in a log entry; `None` if the entry isn't one, or is malformed.

@@ -90,50 +90,36 @@ impl Refusal {
     #[must_use]
     pub fn describe(self, source: Option<SocketAddr>) -> String {
         let source = source.map_or_else(|| "nowhere".to_owned(), |source| source.to_string());
-        match self {
-            Refusal::Undecodable(error) => format!("from {source}: {error}"),
+        let what = match self {
+            Refusal::Undecodable(error) => &error.to_string(),
             Refusal::WrongGroup {
                 theirs,
                 ours,
                 sender,
-            } => {
-                let who = who(sender);
-                format!(
-                    "from {source}: {who} of group {:016x}, but this is group {:016x}",
-                    theirs.0, ours.0
-                )
-            }
+            } => &format!(
+                "{} of group {:016x}, but this is group {:016x}",
+                who(sender),
+                theirs.0,
+                ours.0
+            ),
             Refusal::NoGroupYet { sender } => {
-                format!("from {source}: replica {sender} knows its group, this one not yet")
+                &format!("replica {sender} knows its group, this one not yet")
             }
-            Refusal::WrongSource { sender } => {
-                format!(
-                    "from {source}: claims to be replica {sender}, which the configuration has at another address"
-                )
-            }
-            Refusal::NoKey => {
-                format!("from {source}: an admin request without the group key")
-            }
-            Refusal::NoClientKey => {
-                format!("from {source}: a client without a key that this replica knows")
-            }
+            Refusal::WrongSource { sender } => &format!(
+                "claims to be replica {sender}, which the configuration has at another address"
+            ),
+            Refusal::NoKey => "an admin request without the group key",
+            Refusal::NoClientKey => "a client without a key that this replica knows",
             Refusal::Cleartext => {
-                format!(
-                    "from {source}: not encrypted; the sender's configuration needs the line `encrypt`"
-                )
+                "not encrypted; the sender's configuration needs the line `encrypt`"
             }
-            Refusal::NotForReplicas => {
-                format!("from {source}: a message that only clients receive")
-            }
-            Refusal::PartsContradict => {
-                format!("from {source}: two fragments of one message contradict each other")
-            }
-            Refusal::TooManyPieces => {
-                format!("from {source}: a message with too many fragments")
-            }
-            Refusal::TooOften => format!("from {source}: too many status requests"),
-            Refusal::NoSource => "a datagram without a source".to_owned(),
-        }
+            Refusal::NotForReplicas => "a message that only clients receive",
+            Refusal::PartsContradict => "two fragments of one message contradict each other",
+            Refusal::TooManyPieces => "a message with too many fragments",
+            Refusal::TooOften => "too many status requests",
+            Refusal::NoSource => return "a datagram without a source".to_owned(),
+        };
+        format!("from {source}: {what}")
     }
 }
 

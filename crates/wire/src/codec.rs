@@ -18,6 +18,8 @@ use zerocopy::FromZeros;
 use crate::cipher::TRAILER_BYTES;
 use crate::header::{CLIENT, Header, Kind, MAGIC, VERSION};
 
+pub use electrode_vr::message::ReplyRef;
+
 pub(crate) use decode::read_reply;
 pub use decode::{
     DecodeError, decode, decode_challenge, decode_reply, decode_reply_by, peek, read_verified,
@@ -154,55 +156,6 @@ pub enum Packet {
     },
 }
 
-/// A [`Reply`] that borrows its bytes from the datagram: the same encoding, no copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum ReplyRef<'a> {
-    /// As [`Reply::Done`].
-    Done(#[serde(serialize_with = "at_once")] &'a [u8]),
-    /// As [`Reply::NotPrimary`].
-    NotPrimary,
-    /// As [`Reply::Busy`].
-    Busy {
-        /// How long to wait, in milliseconds.
-        retry_after_ms: u32,
-    },
-    /// As [`Reply::NoSession`].
-    NoSession,
-    /// As [`Reply::TooLarge`].
-    TooLarge {
-        /// The limit in bytes.
-        limit: u32,
-    },
-    /// As [`Reply::Unavailable`].
-    Unavailable,
-    /// As [`Reply::NotRead`].
-    NotRead,
-    /// As [`Reply::Registered`].
-    Registered(ClientId),
-    /// As [`Reply::Forbidden`].
-    Forbidden,
-    /// As [`Reply::ResultTooLarge`].
-    ResultTooLarge {
-        /// The result's length in bytes.
-        length: u64,
-    },
-    /// As [`Reply::Committed`]. It has no body, and the number is the header's op.
-    #[serde(skip)]
-    Committed(OpNumber),
-}
-
-impl ReplyRef<'_> {
-    /// The body of this reply, at the start of `buffer`; `None` if it doesn't fit.
-    pub fn encode_into(self, buffer: &mut [u8]) -> Option<&[u8]> {
-        postcard::to_slice(&self, buffer).ok().map(|body| &*body)
-    }
-}
-
-/// Writes the bytes at once. The result is the same as one by one.
-fn at_once<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_bytes(bytes)
-}
-
 /// A decoded reply, and the fields of its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyView<'a> {
@@ -216,42 +169,6 @@ pub struct ReplyView<'a> {
     pub reply: ReplyRef<'a>,
     /// The op's number, if the request had [`crate::FLAG_NUMBER`] and the replica knows it.
     pub op: Option<OpNumber>,
-}
-
-impl<'a> From<&'a Reply> for ReplyRef<'a> {
-    fn from(reply: &'a Reply) -> ReplyRef<'a> {
-        match *reply {
-            Reply::Done(ref result) => ReplyRef::Done(result),
-            Reply::NotPrimary => ReplyRef::NotPrimary,
-            Reply::Busy { retry_after_ms } => ReplyRef::Busy { retry_after_ms },
-            Reply::NoSession => ReplyRef::NoSession,
-            Reply::TooLarge { limit } => ReplyRef::TooLarge { limit },
-            Reply::Unavailable => ReplyRef::Unavailable,
-            Reply::NotRead => ReplyRef::NotRead,
-            Reply::Registered(client) => ReplyRef::Registered(client),
-            Reply::Forbidden => ReplyRef::Forbidden,
-            Reply::ResultTooLarge { length } => ReplyRef::ResultTooLarge { length },
-            Reply::Committed(op) => ReplyRef::Committed(op),
-        }
-    }
-}
-
-impl From<ReplyRef<'_>> for Reply {
-    fn from(reply: ReplyRef<'_>) -> Reply {
-        match reply {
-            ReplyRef::Done(result) => Reply::Done(result.into()),
-            ReplyRef::NotPrimary => Reply::NotPrimary,
-            ReplyRef::Busy { retry_after_ms } => Reply::Busy { retry_after_ms },
-            ReplyRef::NoSession => Reply::NoSession,
-            ReplyRef::TooLarge { limit } => Reply::TooLarge { limit },
-            ReplyRef::Unavailable => Reply::Unavailable,
-            ReplyRef::NotRead => Reply::NotRead,
-            ReplyRef::Registered(client) => Reply::Registered(client),
-            ReplyRef::Forbidden => Reply::Forbidden,
-            ReplyRef::ResultTooLarge { length } => Reply::ResultTooLarge { length },
-            ReplyRef::Committed(op) => Reply::Committed(op),
-        }
-    }
 }
 
 impl From<&Header> for Envelope {

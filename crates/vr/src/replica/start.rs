@@ -135,7 +135,7 @@ impl Startup {
 }
 
 /// A replica before its group is known.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 struct FirstStart {
     explicit: bool,
     nonce: Nonce,
@@ -158,14 +158,8 @@ impl FirstStart {
     fn new(start: Start, now: Time) -> FirstStart {
         FirstStart {
             explicit: matches!(start, Start::Bootstrap(_)),
-            nonce: Nonce(0),
-            new: ReplicaSet::default(),
-            in_group: ReplicaSet::default(),
-            founding: None,
-            rumour: None,
             again_at: now,
-            listens_since: None,
-            saved: None,
+            ..FirstStart::default()
         }
     }
 

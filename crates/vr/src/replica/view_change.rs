@@ -36,7 +36,7 @@ pub(super) const MAX_DOUBLINGS: u32 = 4;
 const LONG_WAIT: u32 = 24;
 
 /// Votes, and the time-outs that lead to them.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct ViewChange {
     /// When the primary of the promised view was last heard.
     pub(super) heard_primary: Option<Time>,
@@ -71,21 +71,8 @@ pub(super) struct ViewChange {
 impl ViewChange {
     pub(super) fn new(members: Members) -> ViewChange {
         ViewChange {
-            heard_primary: None,
-            resigned: None,
-            suspect_at: Time(0),
-            doubt: Doubt::default(),
-            pre_vote: None,
-            asked: 0,
-            failed: 0,
-            starters: ReplicaSet::default(),
-            announced: false,
             votes: members.each(None),
-            chosen: false,
-            loss: None,
-            blocked: None,
-            again_at: Time(0),
-            give_up_at: Time(0),
+            ..ViewChange::default()
         }
     }
 

@@ -136,50 +136,6 @@ impl Form for PrepareOk {
     }
 }
 
-impl Form for Commit {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view).commit(self.commit).sign(self.sign)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<Commit, DecodeError> {
-        let () = whole(body)?;
-        Ok(Commit {
-            view: fields.view,
-            commit: fields.commit,
-            sign: fields.sign,
-        })
-    }
-}
-
-impl Form for Resign {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view).op(self.op).sign(self.sign)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<Resign, DecodeError> {
-        let () = whole(body)?;
-        Ok(Resign {
-            view: fields.view,
-            op: fields.op,
-            sign: fields.sign,
-        })
-    }
-}
-
-impl Form for Alive {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view).nonce(self.nonce)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<Alive, DecodeError> {
-        let () = whole(body)?;
-        Ok(Alive {
-            view: fields.view,
-            nonce: fields.nonce,
-        })
-    }
-}
-
 /// The time since the last turn stands where other messages have the commit number.
 impl Form for AliveOk {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
@@ -197,23 +153,35 @@ impl Form for AliveOk {
     }
 }
 
-/// Messages that have a view and nothing else.
-macro_rules! only_a_view {
-    ($($name:ident)*) => {
+/// Messages without a body. Each of their fields stands in the header's field of the same name.
+macro_rules! header_only {
+    ($($name:ident { $($field:ident),* })*) => {
         $(impl Form for $name {
             fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-                writer.view(self.view)
+                writer$(.$field(self.$field))*
             }
 
             fn read(fields: &Fields, body: &[u8]) -> Result<$name, DecodeError> {
                 let () = whole(body)?;
-                Ok($name { view: fields.view })
+                Ok($name { $($field: fields.$field),* })
             }
         })*
     };
 }
 
-only_a_view!(PreVote PreVoteOk StartViewChange);
+header_only! {
+    Commit { view, commit, sign }
+    Resign { view, op, sign }
+    Alive { view, nonce }
+    PreVote { view }
+    PreVoteOk { view }
+    StartViewChange { view }
+    Renew { view, sign }
+    RenewOk { view, sign }
+    Receipt { view, nonce, op }
+    GetSynced { view }
+    Synced { view, op }
+}
 
 impl Form for DoViewChange {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
@@ -468,24 +436,6 @@ impl Form for StateDigests {
     }
 }
 
-/// Messages that have a view and a heartbeat number.
-macro_rules! renewals {
-    ($($name:ident)*) => {
-        $(impl Form for $name {
-            fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-                writer.view(self.view).sign(self.sign)
-            }
-
-            fn read(fields: &Fields, body: &[u8]) -> Result<$name, DecodeError> {
-                let () = whole(body)?;
-                Ok($name { view: fields.view, sign: fields.sign })
-            }
-        })*
-    };
-}
-
-renewals!(Renew RenewOk);
-
 impl Form for GetReadIndex {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
         let writer = writer.view(self.view).nonce(self.nonce);
@@ -522,21 +472,6 @@ impl Form for ReadIndex {
     }
 }
 
-impl Form for Receipt {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view).nonce(self.nonce).op(self.op)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<Receipt, DecodeError> {
-        let () = whole(body)?;
-        Ok(Receipt {
-            view: fields.view,
-            nonce: fields.nonce,
-            op: fields.op,
-        })
-    }
-}
-
 impl Form for PrepareHeld {
     fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
         self.0.write(writer)
@@ -557,31 +492,6 @@ impl Form for SyncPolicy {
             view: fields.view,
             syncing: whole(body)?,
             received: fields.op,
-        })
-    }
-}
-
-impl Form for GetSynced {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<GetSynced, DecodeError> {
-        let () = whole(body)?;
-        Ok(GetSynced { view: fields.view })
-    }
-}
-
-impl Form for Synced {
-    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
-        writer.view(self.view).op(self.op)
-    }
-
-    fn read(fields: &Fields, body: &[u8]) -> Result<Synced, DecodeError> {
-        let () = whole(body)?;
-        Ok(Synced {
-            view: fields.view,
-            op: fields.op,
         })
     }
 }

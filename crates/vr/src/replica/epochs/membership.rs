@@ -79,8 +79,7 @@ impl Membership {
 
     /// Whether this replica is a voter or a learner.
     pub(super) fn is_member(&self) -> bool {
-        let member = self.epoch.member(self.members.own());
-        member.is_some_and(|member| member.standing != Standing::Former)
+        self.epoch.current_member(self.members.own()).is_some()
     }
 
     pub(super) fn set_addresses(&mut self, addresses: Option<Arc<[String]>>) {

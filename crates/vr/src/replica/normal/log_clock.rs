@@ -91,12 +91,11 @@ impl Setting {
     /// The log entry. No client can send one: a read of the group is answered without the log.
     pub(in crate::replica) fn entry(self) -> Entry {
         let op = postcard::to_allocvec(&self).expect("memory takes two numbers");
-        Entry {
-            client: ClientId::GROUP,
-            request: RequestNumber(RequestNumber::READS),
-            time: UnixTime::default(),
-            op: op.into(),
-        }
+        Entry::untimed(
+            ClientId::GROUP,
+            RequestNumber(RequestNumber::READS),
+            op.into(),
+        )
     }
 }
 

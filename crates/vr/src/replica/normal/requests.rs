@@ -327,12 +327,7 @@ impl Replica<'_> {
             return self.on_close(asker);
         }
         if !kept(Rule::ExecutedOnce) && self.primary.has_room(&self.config.limits) {
-            return self.enqueue(Entry {
-                client,
-                request,
-                time: UnixTime::default(),
-                op,
-            });
+            return self.enqueue(Entry::untimed(client, request, op));
         }
         let executed = self.sessions.table.highest(client).unwrap_or_default();
         let pending = self.primary.pending.get(&client).copied();
@@ -361,12 +356,7 @@ impl Replica<'_> {
             return self.reply_busy(asker);
         }
         self.primary.take_held(client, request);
-        self.enqueue(Entry {
-            client,
-            request,
-            time: UnixTime::default(),
-            op,
-        });
+        self.enqueue(Entry::untimed(client, request, op));
         self.release_held(client, request);
     }
 
@@ -440,12 +430,7 @@ impl Replica<'_> {
             let Some(op) = self.primary.take_held(client, request) else {
                 return;
             };
-            self.enqueue(Entry {
-                client,
-                request,
-                time: UnixTime::default(),
-                op,
-            });
+            self.enqueue(Entry::untimed(client, request, op));
         }
     }
 

@@ -12,7 +12,7 @@
 
 use alloc::vec::Vec;
 
-use crate::ids::{OpNumber, Time, UnixTime};
+use crate::ids::{OpNumber, Time};
 use crate::message::{Entry, Reply};
 use crate::payload::Payload;
 use crate::replica::Replica;
@@ -63,12 +63,7 @@ impl Replica<'_> {
         if !self.primary.has_room(&self.config.limits) {
             return self.reply_busy(asker);
         }
-        self.primary.enqueue(Entry {
-            client,
-            request,
-            time: UnixTime::default(),
-            op,
-        });
+        self.primary.enqueue(Entry::untimed(client, request, op));
     }
 
     /// Answers a read that had arrived by `now`, if this replica leads and its lease holds then. It is

@@ -8,7 +8,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::config::{Limits, Timing};
-use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Time, Token, UnixTime};
+use crate::ids::{ClientId, OpNumber, QuotaClass, RequestNumber, Time, Token};
 use crate::message::{Entry, Reply};
 use crate::registration::Registration;
 use crate::replica::Replica;
@@ -188,12 +188,11 @@ impl Replica<'_> {
         if !known || self.primary.turns_away() || !self.primary.has_room(&self.config.limits) {
             return;
         }
-        self.primary.enqueue(Entry {
-            client: asker.client,
-            request: RequestNumber::CLOSE,
-            time: UnixTime::default(),
-            op: [].into(),
-        });
+        self.primary.enqueue(Entry::untimed(
+            asker.client,
+            RequestNumber::CLOSE,
+            [].into(),
+        ));
     }
 
     /// Whether the session is in the table and the token is its own. Otherwise the error is the

@@ -30,7 +30,7 @@ struct Response {
 }
 
 /// The answers to a recovering replica's question.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Recovering {
     pub(super) nonce: Nonce,
     responses: Vec<Option<Response>>,
@@ -44,12 +44,8 @@ pub(super) struct Recovering {
 impl Recovering {
     pub(super) fn new(members: Members) -> Recovering {
         Recovering {
-            nonce: Nonce(0),
             responses: members.each(None),
-            rounds: 0,
-            warned: false,
-            again_at: Time(0),
-            warning: None,
+            ..Recovering::default()
         }
     }
 
