@@ -108,12 +108,8 @@ pub enum Received {
     },
     /// A client's request.
     Request {
-        /// The session.
-        client: ClientId,
-        /// The session's token.
-        token: Token,
-        /// The request's number.
-        request: RequestNumber,
+        /// The session, its token, and the request's number.
+        question: Question,
         /// The operation.
         op: Payload,
     },
@@ -126,13 +122,7 @@ pub enum Received {
         /// The encoded Challenge to that address.
         message: Vec<u8>,
     },
-    /// A client's key doesn't allow its request: nothing for the core.
-    Forbidden {
-        /// The client's address.
-        source: SocketAddr,
-        /// The encoded answer.
-        message: Vec<u8>,
-    },
+
     /// A question about this replica's status.
     StatusRequest {
         /// Comes back in the answer.
@@ -392,31 +382,20 @@ impl Door {
         keys.client(known.key).map(|(_, rights)| rights)
     }
 
-    /// The answer to a request that the client's key doesn't allow; `None`: it does.
+    /// The client's address and the encoded answer to a request that its key doesn't allow; `None`: it does.
     pub(crate) fn forbids(
         &self,
         view: View,
         received: &Received,
         machine: &AnyMachine<'_>,
-    ) -> Option<Received> {
-        if let Some(refusal) = self.refuses_move(view, received) {
-            return Some(refusal);
-        }
+    ) -> Option<(SocketAddr, Vec<u8>)> {
         let (question, op) = match received {
             Received::Register { token, .. } => (Question::registration(*token), None),
-            Received::Request {
-                client,
-                token,
-                request,
-                op,
-            } if *client != ClientId::GROUP && *request != RequestNumber::CLOSE => {
-                let (client, token, request) = (*client, *token, *request);
-                let question = Question {
-                    client,
-                    token,
-                    request,
-                };
-                (question, Some(op))
+            Received::Request { question, op } if question.client == ClientId::GROUP => {
+                return self.refuses_move(view, *question, op);
+            }
+            Received::Request { question, op } if question.request != RequestNumber::CLOSE => {
+                (*question, Some(op))
             }
             _ => return None,
         };
@@ -435,56 +414,67 @@ impl Door {
         if !lacks_group_key && !self.rights(caller).is_some_and(exceeds) {
             return None;
         }
+        self.refuse(view, question, &Reply::Forbidden)
+    }
+
+    /// The address of a request's client, and this reply, which the core never sees, in its encoding.
+    fn refuse(
+        &self,
+        view: View,
+        question: Question,
+        reply: &Reply,
+    ) -> Option<(SocketAddr, Vec<u8>)> {
         let mut message = Vec::new();
-        let known = self.clients.known(caller)?;
+        let known = self.clients.known((question.client, question.token))?;
         let reply = ReplyTo {
             question,
             view,
-            reply: &Reply::Forbidden,
+            reply,
             packs: known.packs,
             op: None,
         };
         self.encode_reply(reply, &mut message);
-        let source = known.address;
-        Some(Received::Forbidden { source, message })
+        Some((known.address, message))
     }
 
-    /// Takes a client's question. The client's address is remembered together with the token. So a
-    /// client that doesn't know a session's token gets an answer of its own, and not the session's.
-    /// A wish for other members needs the group's key.
+    /// Takes a client's question from the network. A wish for other members needs the group's key.
     fn asked(
         &mut self,
         question: Question,
         op: Payload,
         source: Known,
     ) -> Result<Received, Refusal> {
-        let Question {
-            client,
-            mut token,
-            request,
-        } = question;
-        if client == ClientId::NOBODY {
-            token = Token(request.0);
-            self.clients.heard((client, token), source);
-            let class = QuotaClass::of(source.address.ip());
-            return Ok(Received::Register { token, class });
-        }
-        if client == ClientId::GROUP && !request.is_read() {
+        if question.client == ClientId::GROUP && !question.request.is_read() {
             let Keys { own, other } = self.keys();
             let mut keys = [Some(own), other].into_iter().flatten();
-            if !keys.any(|key| token == proof(&key, self.group, request, &op)) {
+            if !keys.any(|key| question.token == proof(&key, self.group, question.request, &op)) {
                 return Err(Refusal::NoKey);
             }
-        } else if request.is_read() && client != ClientId::GROUP {
-            token = Token(0);
         }
-        self.clients.heard((client, token), source);
-        Ok(Received::Request {
-            client,
-            token,
-            request,
-            op,
-        })
+        Ok(self.take_request(question, op, source))
+    }
+
+    /// Takes an admitted question. The client's address is remembered together with the token. So a
+    /// client that doesn't know a session's token gets an answer of its own, and not the session's.
+    #[inline]
+    pub(crate) fn take_request(
+        &mut self,
+        mut question: Question,
+        op: Payload,
+        source: Known,
+    ) -> Received {
+        if question.client == ClientId::NOBODY {
+            let token = Token(question.request.0);
+            self.clients.heard((question.client, token), source);
+            let class = QuotaClass::of(source.address.ip());
+            return Received::Register { token, class };
+        }
+        if question.request.is_read() && question.client != ClientId::GROUP {
+            question.token = Token(0);
+        }
+        self.clients
+            .heard((question.client, question.token), source);
+        Received::Request { question, op }
     }
 
     /// Decodes a record of the ring: a Prepare, or a slice of one. `None`: more slices are to come.

@@ -8,6 +8,7 @@
 mod addresses;
 mod admitted;
 mod answers;
+mod backoff;
 mod copies;
 mod delegation;
 mod effects;

@@ -79,28 +79,24 @@ impl Door {
         source: SocketAddr,
         encrypts: bool,
     ) -> Result<(), Refusal> {
-        let Packet::Message(message) = packet else {
-            return admit(
+        let admit = |door: &Door| {
+            admit(
                 envelope,
                 packet,
                 source,
-                self.index,
-                self.group,
-                self.addresses(),
-            );
+                door.index,
+                door.group,
+                door.addresses(),
+            )
+        };
+        let Packet::Message(message) = packet else {
+            return admit(self);
         };
         let sender = envelope.sender;
         if !self.roster.hear(envelope, self.group, source, self.now) {
             return Err(Refusal::WrongSource { sender });
         }
-        let admitted = admit(
-            envelope,
-            packet,
-            source,
-            self.index,
-            self.group,
-            self.addresses(),
-        );
+        let admitted = admit(self);
         if admitted == Err(Refusal::WrongSource { sender }) {
             if self.is_invitation(message, ReplicaId(sender), source) {
                 return Ok(());

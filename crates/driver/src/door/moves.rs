@@ -6,11 +6,10 @@
 use std::net::SocketAddr;
 
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{ClientId, GroupReply, Reply, View, Wish};
+use electrode_vr::{GroupReply, Reply, View, Wish};
 use electrode_wire::Question;
 
-use super::{Door, Received};
-use crate::ReplyTo;
+use super::Door;
 
 impl Door {
     /// From now on only a member's own host may ask for its move.
@@ -19,21 +18,19 @@ impl Door {
     }
 
     /// The reply to a request to list an address that the request didn't come from.
-    pub(super) fn refuses_move(&self, view: View, received: &Received) -> Option<Received> {
-        let &Received::Request {
-            client: client @ ClientId::GROUP,
-            token,
-            request,
-            ref op,
-        } = received
-        else {
-            return None;
-        };
+    pub(super) fn refuses_move(
+        &self,
+        view: View,
+        question: Question,
+        op: &[u8],
+    ) -> Option<(SocketAddr, Vec<u8>)> {
         let Wish::Move { address, .. } = Wish::decode(op).filter(|_| self.checks_moves)? else {
             return None;
         };
-        let known = self.clients.known((client, token))?;
-        let source = known.address;
+        let source = self
+            .clients
+            .known((question.client, question.token))?
+            .address;
         let wanted = address.parse::<SocketAddr>().ok()?.ip();
         // Releases up to 0.5.0 leave the source to the kernel, which takes 127.0.0.1 for all of loopback.
         let is_reached = wanted == source.ip() || wanted.is_loopback() && source.ip().is_loopback();
@@ -45,19 +42,10 @@ impl Door {
              /etc/hosts or DNS. If it runs 0.5.0 on a machine with several addresses, upgrade it",
             source.ip()
         );
-        let reply = ReplyTo {
-            question: Question {
-                client,
-                token,
-                request,
-            },
+        self.refuse(
             view,
-            reply: &Reply::Done(GroupReply::Refused(why).encode()),
-            packs: known.packs,
-            op: None,
-        };
-        let mut message = Vec::new();
-        self.encode_reply(reply, &mut message);
-        Some(Received::Forbidden { source, message })
+            question,
+            &Reply::Done(GroupReply::Refused(why).encode()),
+        )
     }
 }

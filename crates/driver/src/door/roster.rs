@@ -15,7 +15,7 @@ use super::NOWHERE;
 /// How long a silent address is tried before the other one, in nanoseconds.
 const TRY_FOR: u64 = 200_000_000;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Roster {
     own: ReplicaId,
     /// The addresses in use, by index; [`NOWHERE`] where there is no replica.
@@ -54,13 +54,7 @@ impl Roster {
     pub(super) fn new(own: ReplicaId) -> Roster {
         Roster {
             own,
-            used: [].into(),
-            choices: Vec::new(),
-            listed: [].into(),
-            configured: [].into(),
-            incarnations: Vec::new(),
-            works: false,
-            changed: false,
+            ..Roster::default()
         }
     }
 

@@ -9,6 +9,7 @@ use electrode_fastpath::host::{Host, Memory};
 use electrode_vr::{ClientId, RequestNumber, Time, Token};
 
 use super::MS;
+use super::backoff::Backoff;
 
 /// How long a client stays admitted after a request that user space verified, in nanoseconds.
 const ADMITTED_FOR: u64 = 10_000 * MS;
@@ -80,7 +81,7 @@ impl AdmittedClients {
 }
 
 /// The kernel's replies that clients have missed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Losses {
     /// How many replies the kernel had ever sent when the comparison began.
     since: u64,
@@ -89,18 +90,7 @@ pub(super) struct Losses {
     /// The kernel answers no client until then.
     pub(super) paused_until: Time,
     /// How long the next such pause is.
-    pause: u64,
-}
-
-impl Default for Losses {
-    fn default() -> Losses {
-        Losses {
-            since: 0,
-            retries: 0,
-            paused_until: Time(0),
-            pause: FIRST,
-        }
-    }
+    pause: Backoff<FIRST, LONGEST>,
 }
 
 impl Losses {
@@ -119,8 +109,7 @@ impl Losses {
         let lost = self.retries >= LEAST_LOST && 2 * self.retries > sent;
         if lost {
             (self.since, self.retries) = (answered, 0);
-            self.paused_until = now.plus(self.pause);
-            self.pause = self.pause.saturating_mul(2).min(LONGEST);
+            self.paused_until = now.plus(self.pause.fail());
         }
         lost
     }

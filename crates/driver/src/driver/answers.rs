@@ -7,6 +7,7 @@
 
 use electrode_vr::{OpNumber, Time};
 
+use super::backoff::Backoff;
 use super::{Armed, Driver, MS};
 use crate::System;
 
@@ -40,7 +41,7 @@ pub struct Taken {
 }
 
 /// The Prepares that the kernel answered, and how many of them came again.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Answers {
     /// User space answers until then.
     silent_until: Option<Time>,
@@ -54,7 +55,7 @@ pub(super) struct Answers {
     grace: u64,
     next_look: Time,
     /// How long user space answers after the next failure.
-    wait: u64,
+    wait: Backoff<FIRST, LONGEST>,
     /// Prepares that the kernel had stored and that came again to user space: in parts, after their
     /// slices were answered in vain.
     again: u64,
@@ -64,24 +65,6 @@ pub(super) struct Answers {
     receipts: (OpNumber, u64),
     /// The last op when the kernel began to give receipts again.
     resumed_at: OpNumber,
-}
-
-impl Default for Answers {
-    fn default() -> Answers {
-        Answers {
-            silent_until: None,
-            since: Taken::default(),
-            missed: 0,
-            missed_since: Time(0),
-            grace: 0,
-            next_look: Time(0),
-            wait: FIRST,
-            again: 0,
-            is_held_up: false,
-            receipts: Default::default(),
-            resumed_at: OpNumber(0),
-        }
-    }
 }
 
 impl Answers {
@@ -195,15 +178,11 @@ impl Driver<'_> {
         match judged {
             Some(false) => {
                 answers.missed = 0;
-                answers.silent_until = Some(self.now.plus(answers.wait));
-                answers.wait = answers.wait.saturating_mul(2).min(LONGEST);
+                answers.silent_until = Some(self.now.plus(answers.wait.fail()));
                 self.set_answering(system, false);
                 system.answers_lost();
             }
-            Some(true) if answers.wait > FIRST => {
-                answers.wait = FIRST;
-                system.answers_arrive();
-            }
+            Some(true) if answers.wait.reset() => system.answers_arrive(),
             Some(true) | None => {}
         }
     }

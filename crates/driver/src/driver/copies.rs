@@ -6,6 +6,7 @@
 
 use electrode_vr::{ReplicaId, Time};
 
+use super::backoff::Backoff;
 use super::{Driver, MS};
 use crate::System;
 use crate::door::Packets;
@@ -24,9 +25,10 @@ const FIRST: u64 = 1000 * MS;
 const LONGEST: u64 = 32_000 * MS;
 
 /// How a broadcast reaches the backups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Way {
     /// The kernel copies it.
+    #[default]
     Kernel,
     /// Before this time all backups get plain messages.
     Plain(Time),
@@ -35,7 +37,7 @@ enum Way {
 }
 
 /// The copies that the kernel was asked for, and how they compare with those that it made.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Copies {
     way: Way,
     wanted: u64,
@@ -43,19 +45,7 @@ pub(super) struct Copies {
     since: (u64, u64),
     next_look: Time,
     /// How long the backups get plain messages after the next failure.
-    wait: u64,
-}
-
-impl Default for Copies {
-    fn default() -> Copies {
-        Copies {
-            way: Way::Kernel,
-            wanted: 0,
-            since: (0, 0),
-            next_look: Time(0),
-            wait: FIRST,
-        }
-    }
+    wait: Backoff<FIRST, LONGEST>,
 }
 
 impl Copies {
@@ -78,7 +68,7 @@ impl Copies {
     /// interface that has changed, so a trial needn't wait.
     fn begin_again(&mut self, made: Option<u64>) {
         self.since = (self.wanted, made.unwrap_or(self.since.1));
-        self.wait = FIRST;
+        self.wait.reset();
         if !self.by_kernel() {
             self.way = Way::Both;
         }
@@ -125,12 +115,11 @@ impl Driver<'_> {
         };
         if let Some((wanted, made)) = self.copies.judge(made) {
             let copies = &mut self.copies;
-            copies.way = Way::Plain(self.now.plus(copies.wait));
-            copies.wait = copies.wait.saturating_mul(2).min(LONGEST);
+            copies.way = Way::Plain(self.now.plus(copies.wait.fail()));
             system.bypassed(wanted, made);
         } else if self.copies.on_trial() && self.copies.since.0 == judged {
             self.copies.way = Way::Kernel;
-            self.copies.wait = FIRST;
+            self.copies.wait.reset();
             system.copies_again();
         }
     }

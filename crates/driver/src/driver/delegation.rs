@@ -62,27 +62,28 @@ impl Driver<'_> {
         } = candidate;
         let requests = system.host().map(|host| host.requests());
         if let (Some(Armed::Primary), Some(requests)) = (self.armed, requests)
-            && let Received::Request {
-                client,
-                token,
-                request,
-                op,
-            } = &received
+            && let Received::Request { question, op } = &received
             && !self.replies_are_lost()
         {
             let known = self.delegation.admitted.has(&entry);
-            let wanted = match request.is_read() {
+            let wanted = match question.request.is_read() {
                 true => {
                     requests.reads
                         && op.len() <= 8 * READ_WORDS
                         && self.core.machine().is_cacheable(op)
                 }
-                false => requests.writes && self.core.next_request(*client, *token).is_some(),
+                false => {
+                    requests.writes
+                        && self
+                            .core
+                            .next_request(question.client, question.token)
+                            .is_some()
+                }
             };
             if again && known {
                 self.note_retry(system);
             } else if !again && wanted && system.may_answer(address) {
-                match request.is_read() {
+                match question.request.is_read() {
                     true => self.delegation.reading = Some((op.clone(), entry)),
                     false => self.delegation.admitted.admit(entry, self.now),
                 }

@@ -99,10 +99,10 @@ impl Driver<'_> {
                 Ok(received) => {
                     let machine = self.core.machine();
                     match self.door.forbids(self.core.promised(), &received, machine) {
-                        Some(Received::Forbidden { source, message }) => {
+                        Some((source, message)) => {
                             system.answer(&mut self.door, source, message);
                         }
-                        _ => match candidate {
+                        None => match candidate {
                             Some(candidate) => self.take_from(system, candidate, received)?,
                             None => self.take(system, received)?,
                         },
@@ -144,29 +144,19 @@ impl Driver<'_> {
                 self.counts.requests += 1;
                 self.step(system, Input::Register { token, class })
             }
-            Received::Request {
-                client,
-                token,
-                request,
-                op,
-            } => {
+            Received::Request { question, op } => {
                 self.counts.requests += 1;
-                self.step(
-                    system,
-                    Input::Request {
-                        client,
-                        token,
-                        request,
-                        op,
-                    },
-                )
+                let input = Input::Request {
+                    client: question.client,
+                    token: question.token,
+                    request: question.request,
+                    op,
+                };
+                self.step(system, input)
             }
             // Questions about status, and those without a cookie, were answered at once. A part is
             // no input.
-            Received::StatusRequest { .. }
-            | Received::Unproven { .. }
-            | Received::Forbidden { .. }
-            | Received::Part => Ok(()),
+            Received::StatusRequest { .. } | Received::Unproven { .. } | Received::Part => Ok(()),
         }
     }
 

@@ -5,20 +5,28 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 
 use electrode_vr::{
-    ClientId, Conflicts, Epoch, Leased, OpNumber, Payload, QuotaClass, ReadCounts, Reply, Status,
-    Time, Token, View,
+    Conflicts, Epoch, Leased, OpNumber, Payload, ReadCounts, Reply, Status, Time, View,
 };
 use electrode_wire::{ClientKey, ClientKeys, Envelope, Question};
 
 use super::{Armed, Driver, Health, Ready};
 use crate::clients::Known;
-use crate::{NOWHERE, Received, System};
+use crate::{NOWHERE, System};
 
 /// How often a local client may ask and be answered before the replica looks at its other inputs.
 const ROUNDS: usize = 3;
 
 /// No further round begins after so many nanoseconds.
 const ROUNDS_WITHIN: u64 = super::MS;
+
+/// The local client has no address, which is how its replies find it.
+const LOCAL: Known = Known {
+    address: NOWHERE,
+    key: 0,
+    encrypts: false,
+    packs: false,
+    numbers: false,
+};
 
 /// A client that runs on the replica's thread.
 pub trait LocalClient {
@@ -179,7 +187,7 @@ impl Driver<'_> {
             self.now = system.now();
             let mut requests = std::mem::take(&mut self.local.requests);
             for (question, op) in requests.drain(..) {
-                let received = self.admit_local(question, op);
+                let received = self.door.take_request(question, op, LOCAL);
                 self.take(system, received)?;
             }
             self.local.requests = requests;
@@ -189,36 +197,5 @@ impl Driver<'_> {
             }
         }
         Ok(())
-    }
-
-    /// The local client has no address, which is how its replies find it.
-    fn admit_local(&mut self, question: Question, op: Payload) -> Received {
-        let Question {
-            client, request, ..
-        } = question;
-        let token = match client {
-            ClientId::NOBODY => Token(request.0),
-            ClientId::GROUP => question.token,
-            _ if request.is_read() => Token(0),
-            _ => question.token,
-        };
-        let known = Known {
-            address: NOWHERE,
-            key: 0,
-            encrypts: false,
-            packs: false,
-            numbers: false,
-        };
-        self.door.clients.heard((client, token), known);
-        if client == ClientId::NOBODY {
-            let class = QuotaClass::of(NOWHERE.ip());
-            return Received::Register { token, class };
-        }
-        Received::Request {
-            client,
-            token,
-            request,
-            op,
-        }
     }
 }

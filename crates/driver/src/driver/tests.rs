@@ -11,13 +11,16 @@ use electrode_vr::{
 
 use super::{Armed, BATCH, Driver, HEARD, MS, Ready, Rest};
 use crate::{Received, Stopped};
+use electrode_wire::Question;
 use paper::{Paper, begin, started};
 
 fn request(number: u64) -> Received {
     Received::Request {
-        client: ClientId(7),
-        token: Token(7),
-        request: RequestNumber(number),
+        question: Question {
+            client: ClientId(7),
+            token: Token(7),
+            request: RequestNumber(number),
+        },
         op: electrode_vr::Payload::from(&b"op"[..]),
     }
 }

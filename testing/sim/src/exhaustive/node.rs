@@ -17,7 +17,7 @@ use electrode_vr::{
     OpNumber, Promise, Replica, ReplicaId, RequestNumber, Standing, Start, Status, Stored,
     StoredError, Time, Timing, Token, View, Wish,
 };
-use electrode_wire::Key;
+use electrode_wire::{Key, Question};
 
 use super::choices::Choices;
 use super::memory::Shared;
@@ -172,9 +172,11 @@ fn changed(shape: Shape) -> Vec<Member> {
 
 fn admin_request(wish: &Wish) -> Received {
     Received::Request {
-        client: ClientId::GROUP,
-        token: Token(1),
-        request: RequestNumber(1),
+        question: Question {
+            client: ClientId::GROUP,
+            token: Token(1),
+            request: RequestNumber(1),
+        },
         op: wish.encode().into(),
     }
 }
@@ -337,9 +339,11 @@ impl Node {
                 // Sessions are named from 1 on, and their tokens are the same.
                 let name = 1 + u64::from(*client);
                 let received = Received::Request {
-                    client: ClientId(name),
-                    token: Token(name),
-                    request: RequestNumber(u64::from(*number)),
+                    question: Question {
+                        client: ClientId(name),
+                        token: Token(name),
+                        request: RequestNumber(u64::from(*number)),
+                    },
                     op: op(*client, *number).as_slice().into(),
                 };
                 self.turn(&mut making, now, Some(received), choices)
