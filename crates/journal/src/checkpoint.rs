@@ -10,9 +10,9 @@
 use electrode_vr::{Digest, OpNumber, StoredCheckpoint, migrated};
 use serde::{Deserialize, Serialize};
 
-use crate::disk_log::{checkpoint_name, failed};
+use crate::disk_log::checkpoint_name;
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::format::same_version;
 use crate::format_1;
 use crate::pieces::{Content, PieceWriter};
@@ -114,13 +114,10 @@ pub(crate) fn open_checkpoint<F: Files>(
     /// More than the first record has.
     const FIRST: usize = 256;
     let name = checkpoint_name(op);
-    let bytes = files
-        .read_at(&name, 0, FIRST)
-        .map_err(failed(files, "reading", &name))?;
+    let bytes = files.try_read_at(&name, 0, FIRST)?;
     same_version(files, &name, &bytes, op.0)?;
     if format_1::starts_checkpoint(&bytes) {
-        let file = files.another().read(&name);
-        let file = file.map_err(failed(files, "reading", &name))?;
+        let file = files.another().try_read(&name)?;
         if let Some(old) = format_1::checkpoint(&file, op) {
             return Ok(migrated::checkpoint(op, old.log_digest, old.snapshot));
         }
@@ -129,11 +126,7 @@ pub(crate) fn open_checkpoint<F: Files>(
     let front = first.as_ref().and_then(|it| it.read(Kind::Checkpoint));
     let front = front.filter(|front: &CheckpointHeader| front.op == op && front.piece > 0);
     let (Some(first), Some(front)) = (first, front) else {
-        return Err(DiskError::Damaged {
-            path: files.path(&name),
-            offset: 0,
-            what: "it isn't the checkpoint that was written".into(),
-        });
+        return Err(files.damaged(&name, 0, "it isn't the checkpoint that was written"));
     };
     front.open(files, &name, op.0, first.end as u64)
 }

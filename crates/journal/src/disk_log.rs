@@ -12,7 +12,7 @@ use electrode_vr::{Digest, GroupId, Limits, LogBounds, LogEnd, OpNumber, Replica
 use serde::{Deserialize, Serialize};
 
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::format::{FORMAT, FORMAT_WITH_XXH3};
 use crate::mark::{Proof, Slots};
 use crate::pace::{FileStart, Longest};
@@ -50,7 +50,7 @@ pub struct Identity {
 }
 
 /// The first record of each file: where the log stood when the file was begun.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) index: u8,
     pub(crate) replicas: usize,
@@ -134,11 +134,7 @@ impl<F: Files> DiskLog<F> {
             now: Header {
                 index: identity.index.0,
                 replicas: identity.replicas,
-                group: GroupId(0),
-                entered: false,
-                last_normal: View(0),
-                op: OpNumber(0),
-                digest: Digest(0),
+                ..Header::default()
             },
             current: None,
             starts: VecDeque::new(),
@@ -265,9 +261,7 @@ impl<F: Files> DiskLog<F> {
             return Ok(());
         };
         let name = log_name(current.number);
-        self.files
-            .sync(&name)
-            .map_err(failed(&self.files, "syncing", &name))?;
+        self.files.try_sync(&name)?;
         self.short_syncs = match current.length - current.synced < SHORT_SYNCS.1 {
             true => (self.short_syncs + 1).min(2 * SHORT_SYNCS.0),
             false => self.short_syncs / 2,
@@ -301,9 +295,8 @@ impl<F: Files> DiskLog<F> {
             && kept(Rule::PreallocationCutOff)
             && let Some(current) = &self.current
         {
-            let name = log_name(current.number);
-            let done = self.files.truncate(&name, current.length);
-            done.map_err(failed(&self.files, "cutting", &name))?;
+            self.files
+                .try_truncate(&log_name(current.number), current.length)?;
         }
         self.sync()?;
         self.check(Check::LastFile)?;
@@ -315,9 +308,7 @@ impl<F: Files> DiskLog<F> {
 
     fn begin_file(&mut self, number: u64) -> Result<(), DiskError> {
         let name = log_name(number);
-        self.files
-            .create(&name)
-            .map_err(failed(&self.files, "creating", &name))?;
+        self.files.try_create(&name)?;
         self.current = Some(Current {
             number,
             length: 0,
@@ -337,11 +328,7 @@ impl<F: Files> DiskLog<F> {
         let witness = self.witnesses.newest.take();
         (self.witnesses.checked).extend(witness.map(|witness| (name.clone(), witness)));
         self.sync()?;
-        self.files.sync_directory().map_err(failed(
-            &self.files,
-            "syncing the directory of",
-            &name,
-        ))?;
+        self.files.try_sync_directory(&name)?;
         self.starts.push_back(start);
         // The mark comes before any older file is removed: from now on a missing header counts as a
         // loss.
@@ -360,9 +347,7 @@ impl<F: Files> DiskLog<F> {
             &mut self.buffer,
         );
         let name = log_name(current.number);
-        self.files
-            .append(&name, &self.buffer)
-            .map_err(failed(&self.files, "writing", &name))?;
+        self.files.try_append(&name, &self.buffer)?;
         current.length += self.buffer.len() as u64;
         self.witnesses.newest = Witness::of(&self.buffer, current.length);
         self.bytes += self.buffer.len() as u64;
@@ -379,22 +364,15 @@ impl<F: Files> DiskLog<F> {
     pub fn trim(&mut self, op: OpNumber) -> Result<(), DiskError> {
         while self.starts.get(1).is_some_and(|start| start.op <= op) {
             let name = log_name(self.starts[0].number);
-            self.files
-                .remove(&name)
-                .map_err(failed(&self.files, "removing", &name))?;
+            self.files.try_remove(&name)?;
             self.witnesses.checked.remove(&name);
             self.starts.pop_front();
         }
-        let names = self
-            .files
-            .list()
-            .map_err(failed(&self.files, "listing", ""))?;
+        let names = self.files.try_list()?;
         for name in names {
             if parse_name(&name, "checkpoint-").is_some_and(|known| known < op.0) {
                 self.witnesses.checked.remove(&name);
-                self.files
-                    .remove(&name)
-                    .map_err(failed(&self.files, "removing", &name))?;
+                self.files.try_remove(&name)?;
             }
         }
         Ok(())

@@ -136,6 +136,15 @@ impl DiskError {
         }
     }
 
+    /// The error without its hint, which may advise a restart.
+    #[must_use]
+    pub fn cause(&self) -> String {
+        match self {
+            DiskError::Io { what, path, source } => format!("{what} {}: {source}", path.display()),
+            other => other.to_string(),
+        }
+    }
+
     /// Whether the disk has no room left.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -4,6 +4,9 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::DiskError;
+use crate::disk_log::failed;
+
 /// Whether this error says that a path no longer leads to a file.
 pub(crate) fn is_missing(error: &io::Error) -> bool {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, StaleNetworkFileHandle};
@@ -105,3 +108,76 @@ pub trait Files: Send + Sync + 'static {
     /// As the file system says.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 }
+
+/// The operations of [`Files`], with errors that name the operation and the file.
+pub(crate) trait NamedErrors: Files + Sized {
+    fn try_list(&mut self) -> Result<Vec<String>, DiskError> {
+        self.list().map_err(failed(self, "listing", ""))
+    }
+
+    /// Whether the directory has this file.
+    fn try_exists(&mut self, name: &str) -> Result<bool, DiskError> {
+        Ok(self.try_list()?.iter().any(|listed| listed == name))
+    }
+
+    fn try_read(&mut self, name: &str) -> Result<Vec<u8>, DiskError> {
+        self.read(name).map_err(failed(self, "reading", name))
+    }
+
+    fn try_read_at(&self, name: &str, offset: u64, length: usize) -> Result<Vec<u8>, DiskError> {
+        self.read_at(name, offset, length)
+            .map_err(failed(self, "reading", name))
+    }
+
+    fn try_create(&mut self, name: &str) -> Result<(), DiskError> {
+        self.create(name).map_err(failed(self, "creating", name))
+    }
+
+    fn try_append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.append(name, bytes)
+            .map_err(failed(self, "writing", name))
+    }
+
+    fn try_overwrite(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.overwrite(name, offset, bytes)
+            .map_err(failed(self, "writing", name))
+    }
+
+    fn try_truncate(&mut self, name: &str, length: u64) -> Result<(), DiskError> {
+        self.truncate(name, length)
+            .map_err(failed(self, "cutting", name))
+    }
+
+    fn try_sync(&mut self, name: &str) -> Result<(), DiskError> {
+        self.sync(name).map_err(failed(self, "syncing", name))
+    }
+
+    /// Makes the names durable, for the sake of this one.
+    fn try_sync_directory(&mut self, name: &str) -> Result<(), DiskError> {
+        self.sync_directory()
+            .map_err(failed(self, "syncing the directory of", name))
+    }
+
+    fn try_remove(&mut self, name: &str) -> Result<(), DiskError> {
+        self.remove(name).map_err(failed(self, "removing", name))
+    }
+
+    /// Makes a temporary file durable under its own name.
+    fn try_publish(&mut self, temporary: &str, name: &str) -> Result<(), DiskError> {
+        self.try_sync(temporary)?;
+        self.rename(temporary, name)
+            .map_err(failed(self, "renaming", temporary))?;
+        self.try_sync_directory(name)
+    }
+
+    /// The error for bytes of this file that were durable, and are missing or changed.
+    fn damaged(&self, name: &str, offset: u64, what: &str) -> DiskError {
+        DiskError::Damaged {
+            path: self.path(name),
+            offset,
+            what: what.into(),
+        }
+    }
+}
+
+impl<F: Files> NamedErrors for F {}

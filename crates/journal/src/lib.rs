@@ -49,7 +49,7 @@ pub use log_writer::{Checkpointer, LogWriter, Written};
 pub use mark::{Mark, Marker, TRUST};
 pub use opening::{Opened, Opening};
 pub use promise::{Kept, PROMISE, PromiseFile, Promised, promised, read_promise};
-pub use promise_writer::{PromiseStep, PromiseWriter};
+pub use promise_writer::PromiseStep;
 pub use read_only::ReadOnly;
 pub use replay::Found;
 pub use tail_copy::{CopyFault, CopyId, CopyName, TailCopy};

@@ -10,7 +10,7 @@ use electrode_vr::{LogBounds, LogEnd, MarkerWrite, OpNumber, StoredCheckpoint, V
 use crate::checkpoint::TEMPORARY;
 use crate::disk_log::{DiskLog, checkpoint_name, failed};
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::mark::Proof;
 use crate::tail_copy::CopyName;
 use crate::witness::{Check, Witnesses};
@@ -237,8 +237,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         self.log.starts.clear();
         self.log.witnesses = Witnesses::default();
         // This closes the last file, which keeps its blocks until then.
-        let created = self.log.files.create(TEMPORARY);
-        created.map_err(failed(&self.log.files, "creating", TEMPORARY))?;
+        self.log.files.try_create(TEMPORARY)?;
         (self.queued, self.installed) = (checkpoint.cloned(), checkpoint.is_some());
         self.start_checkpoint()?;
         self.finish_checkpoints()?;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk_log::{DiskLog, failed};
 use crate::error::DiskError;
-use crate::files::{Files, is_missing};
+use crate::files::{Files, NamedErrors, is_missing};
 use crate::format::same_version;
 use crate::record::{Kind, decode_any, encode};
 
@@ -98,7 +98,7 @@ impl Slots {
         if !kept(Rule::MarkRead) || !names.iter().any(|name| name == MARK) {
             return Ok(Slots::default());
         }
-        let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
+        let bytes = files.try_read(MARK)?;
         same_version(files, MARK, &bytes, NUMBER)?;
         Ok(Slots {
             marks: SLOTS.map(|offset| Mark::read(&bytes, offset)),
@@ -117,7 +117,7 @@ impl Slots {
         if self.newest().is_none() {
             return Ok(());
         }
-        let bytes = files.read(MARK).map_err(failed(files, "reading", MARK))?;
+        let bytes = files.try_read(MARK)?;
         overwrite(files, 0, &bytes)?;
         match self.birth {
             None => write_birth(files),
@@ -154,8 +154,7 @@ impl Slots {
             bytes.extend(mark.record(SLOTS[1]));
             overwrite(files, 0, &bytes)?;
             write_birth(files)?;
-            let synced = files.sync_directory();
-            synced.map_err(failed(files, "syncing the directory of", MARK))?;
+            files.try_sync_directory(MARK)?;
             (self.marks, self.is_erased) = ([Some(mark); 2], false);
             return Ok(());
         }
@@ -184,9 +183,8 @@ fn write_birth<F: Files>(files: &mut F) -> Result<(), DiskError> {
 }
 
 fn overwrite<F: Files>(files: &mut F, offset: usize, bytes: &[u8]) -> Result<(), DiskError> {
-    let written = files.overwrite(MARK, offset as u64, bytes);
-    written.map_err(failed(files, "writing", MARK))?;
-    files.sync(MARK).map_err(failed(files, "syncing", MARK))
+    files.try_overwrite(MARK, offset as u64, bytes)?;
+    files.try_sync(MARK)
 }
 
 fn lock(slots: &Mutex<Slots>) -> MutexGuard<'_, Slots> {

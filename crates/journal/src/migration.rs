@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use electrode_vr::migrated::Migrated;
 use electrode_vr::{ClientId, Digest, OpNumber, RequestNumber, Write};
 
-use crate::disk_log::{Header, Identity, checkpoint_name, failed, log_name, parse_name};
+use crate::disk_log::{Header, Identity, checkpoint_name, log_name, parse_name};
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::format::same_version;
 use crate::format_1::{self, Checkpoint, Entry};
 use crate::mark::{Mark, Slots};
@@ -29,7 +29,7 @@ const SESSIONS: usize = 4096;
 
 /// Migrates the log in this directory, if it is of format 1.
 pub(crate) fn migrate<F: Files>(files: &mut F, identity: Identity) -> Result<(), DiskError> {
-    let names = files.list().map_err(failed(files, "listing", ""))?;
+    let names = files.try_list()?;
     let numbers = log_numbers(&names);
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
         return Ok(());
@@ -40,13 +40,13 @@ pub(crate) fn migrate<F: Files>(files: &mut F, identity: Identity) -> Result<(),
     let mark = Slots::read(files, &names)?.newest();
     if let Some(mark) = mark.filter(|mark| mark.number > last) {
         let name = log_name(mark.number);
-        return Err(damaged(files, &name, 0, "it was durable, but is missing"));
+        return Err(files.damaged(&name, 0, "it was durable, but is missing"));
     }
     let mut log = None;
     for number in numbers {
         replay(files, number, number == last, mark, &mut log)?;
     }
-    let mut log = log.ok_or_else(|| damaged(files, &log_name(first), 0, "it has no header"))?;
+    let mut log = log.ok_or_else(|| files.damaged(&log_name(first), 0, "it has no header"))?;
     check_owner(identity, &log.start, &files.path(&log_name(first)))?;
 
     let mut sessions = Sessions::default();
@@ -54,13 +54,13 @@ pub(crate) fn migrate<F: Files>(files: &mut F, identity: Identity) -> Result<(),
     let covered = OpNumber(checkpoints.max().unwrap_or(0));
     if log.start.entered && log.start.op > covered {
         let what = "the checkpoint or the file before it is missing";
-        return Err(damaged(files, &log_name(first), 0, what));
+        return Err(files.damaged(&log_name(first), 0, what));
     }
     if covered > OpNumber(0) {
         let name = checkpoint_name(covered);
-        let bytes = files.read(&name).map_err(failed(files, "reading", &name))?;
+        let bytes = files.try_read(&name)?;
         let checkpoint = format_1::checkpoint(&bytes, covered)
-            .ok_or_else(|| damaged(files, &name, 0, "it isn't the checkpoint that was written"))?;
+            .ok_or_else(|| files.damaged(&name, 0, "it isn't the checkpoint that was written"))?;
         log.start_at(&checkpoint);
         sessions = Sessions::of(&checkpoint);
     }
@@ -81,9 +81,7 @@ pub(crate) fn remove_old<F: Files>(
         migrated |= is_old(files, *number)?;
     }
     for number in before.into_iter().filter(|_| migrated) {
-        let name = log_name(number);
-        let removed = files.remove(&name);
-        removed.map_err(failed(files, "removing", &name))?;
+        files.try_remove(&log_name(number))?;
     }
     Ok(())
 }
@@ -91,9 +89,7 @@ pub(crate) fn remove_old<F: Files>(
 fn is_old<F: Files>(files: &F, number: u64) -> Result<bool, DiskError> {
     /// More than a header has.
     const HEADER: usize = 256;
-    let name = log_name(number);
-    let start = files.read_at(&name, 0, HEADER);
-    let start = start.map_err(failed(files, "reading", &name))?;
+    let start = files.try_read_at(&log_name(number), 0, HEADER)?;
     Ok(version_at(&start, number) == Some(format_1::VERSION))
 }
 
@@ -173,7 +169,7 @@ fn replay<F: Files>(
     log: &mut Option<OldLog>,
 ) -> Result<(), DiskError> {
     let name = log_name(number);
-    let bytes = files.read(&name).map_err(failed(files, "reading", &name))?;
+    let bytes = files.try_read(&name)?;
     same_version(files, &name, &bytes, number)?;
     let mut at = 0;
     while let Some(record) = format_1::record(&bytes, number, at) {
@@ -187,12 +183,7 @@ fn replay<F: Files>(
             }
         };
         if !follows {
-            return Err(damaged(
-                files,
-                &name,
-                at,
-                "it doesn't follow the log before it",
-            ));
+            return Err(files.damaged(&name, at as u64, "it doesn't follow the log before it"));
         }
         at = record.end;
     }
@@ -200,7 +191,7 @@ fn replay<F: Files>(
     let incomplete = at == 0 || at < bytes.len();
     if marked || incomplete && (!last || vouched_for(&bytes, number, at, format_1::record)) {
         let what = "it was durable, but is corrupt";
-        return Err(damaged(files, &name, at, what));
+        return Err(files.damaged(&name, at as u64, what));
     }
     Ok(())
 }
@@ -273,20 +264,9 @@ fn write<F: Files>(
         let offset = bytes.len() as u64;
         encode(Kind::Write, number, offset, offset, &append, &mut bytes);
     }
-    let name = log_name(number);
-    (files.create(TEMPORARY)).map_err(failed(files, "creating", TEMPORARY))?;
-    (files.append(TEMPORARY, &bytes)).map_err(failed(files, "writing", TEMPORARY))?;
-    (files.sync(TEMPORARY)).map_err(failed(files, "syncing", TEMPORARY))?;
-    (files.rename(TEMPORARY, &name)).map_err(failed(files, "renaming", TEMPORARY))?;
-    (files.sync_directory()).map_err(failed(files, "syncing the directory of", &name))
-}
-
-fn damaged<F: Files>(files: &F, name: &str, offset: usize, what: &str) -> DiskError {
-    DiskError::Damaged {
-        path: files.path(name),
-        offset: offset as u64,
-        what: what.into(),
-    }
+    files.try_create(TEMPORARY)?;
+    files.try_append(TEMPORARY, &bytes)?;
+    files.try_publish(TEMPORARY, &log_name(number))
 }
 
 #[cfg(test)]

@@ -13,9 +13,8 @@ use electrode_vr::{RestoreError, Source};
 use serde::Serialize;
 
 use crate::ahead::read_ahead;
-use crate::disk_log::failed;
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::record::{FRONT_BYTES, Kind, decode_at, encode_bytes, encode_in, padded};
 
 /// Bytes that are written before they are synced. More would make the log's next sync wait longer.
@@ -54,9 +53,7 @@ impl<F: Files> PieceWriter<F> {
         (version, kind): (u16, Kind),
         front: &impl Serialize,
     ) -> Result<PieceWriter<F>, DiskError> {
-        files
-            .create(temporary)
-            .map_err(failed(&files, "creating", temporary))?;
+        files.try_create(temporary)?;
         let mut writer = PieceWriter {
             files,
             temporary: temporary.to_owned(),
@@ -84,49 +81,29 @@ impl<F: Files> PieceWriter<F> {
         );
         self.append()?;
         if self.unsynced >= SYNCED_AT_ONCE {
-            self.sync()?;
+            self.unsynced = 0;
+            self.files.try_sync(&self.temporary)?;
         }
         Ok(())
     }
 
     /// The place of the next piece, for messages.
     pub(crate) fn unreadable(&self, error: &RestoreError) -> DiskError {
-        DiskError::Damaged {
-            path: self.files.path(&self.temporary),
-            offset: self.length,
-            what: format!("the checkpoint can't be read any more: {error}"),
-        }
+        let what = format!("the checkpoint can't be read any more: {error}");
+        self.files.damaged(&self.temporary, self.length, &what)
     }
 
     fn append(&mut self) -> Result<(), DiskError> {
-        let name = &self.temporary;
-        self.files
-            .append(name, &self.buffer)
-            .map_err(failed(&self.files, "writing", name))?;
+        self.files.try_append(&self.temporary, &self.buffer)?;
         self.length += self.buffer.len() as u64;
         self.unsynced += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), DiskError> {
-        self.unsynced = 0;
-        let name = &self.temporary;
-        self.files
-            .sync(name)
-            .map_err(failed(&self.files, "syncing", name))
-    }
-
     /// Makes the file durable under its own name.
     pub(crate) fn finish(&mut self, name: &str) -> Result<(), DiskError> {
-        self.sync()?;
-        let temporary = &self.temporary;
-        self.files
-            .rename(temporary, name)
-            .map_err(failed(&self.files, "renaming", temporary))?;
-        self.files
-            .sync_directory()
-            .map_err(failed(&self.files, "syncing the directory of", name))
+        self.files.try_publish(&self.temporary, name)
     }
 }
 
@@ -160,11 +137,7 @@ impl<F: Files> Content<F> {
         let content = piece.min(self.length - index * piece);
         let at = self.begin + index * padded(piece);
         let length = usize::try_from(padded(content)).expect("a record fits the memory");
-        let bytes = self.files.read_at(&self.name, at, length).map_err(failed(
-            &self.files,
-            "reading",
-            &self.name,
-        ))?;
+        let bytes = self.files.try_read_at(&self.name, at, length)?;
         let record = decode_at(&bytes, self.number, at);
         let whole = record.filter(|record| {
             record.kind == Kind::Piece as u8 && record.payload.len() as u64 == content
@@ -174,11 +147,11 @@ impl<F: Files> Content<F> {
                 bytes,
                 FRONT_BYTES + usize::try_from(skip).unwrap_or(0)..FRONT_BYTES + length,
             )),
-            None => Err(DiskError::Damaged {
-                path: self.files.path(&self.name),
-                offset: at,
-                what: "it isn't the checkpoint that was written".into(),
-            }),
+            None => {
+                Err(self
+                    .files
+                    .damaged(&self.name, at, "it isn't the checkpoint that was written"))
+            }
         }
     }
 

@@ -7,16 +7,15 @@
 //! slot is damaged, the other one holds the last promise, and a start repairs the damaged one. If
 //! both are damaged, the promise is lost and the replica doesn't start.
 
-use std::io;
 use std::sync::Arc;
 
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{Epoch, GroupId, Promise, ReplicaId, View};
 use serde::{Deserialize, Serialize};
 
-use crate::disk_log::{Identity, failed};
+use crate::disk_log::Identity;
 use crate::error::DiskError;
-use crate::files::{Files, is_missing};
+use crate::files::{Files, NamedErrors, is_missing};
 use crate::format::same_version;
 use crate::format_1;
 use crate::record::{Kind, decode_any, encode, restamp, version_at};
@@ -90,18 +89,12 @@ impl<F: Files> PromiseFile<F> {
             slot: Slot {
                 index: identity.index.0,
                 replicas: identity.replicas,
-                number: 0,
-                group: GroupId(0),
-                view: View(0),
+                ..Slot::default()
             },
             epoch: None,
             step: Step::Nothing,
         };
-        let names = file
-            .files
-            .list()
-            .map_err(failed(&file.files, "listing", ""))?;
-        if !names.iter().any(|name| name == PROMISE) {
+        if !file.files.try_exists(PROMISE)? {
             file.renew()?;
             let kept = Kept {
                 replicas: identity.replicas,
@@ -126,7 +119,7 @@ impl<F: Files> PromiseFile<F> {
         }
         // The bytes, and the file's name, may be in memory only, if the writer was killed before its
         // syncs. If a sync failed, Linux has marked the page clean, so both slots are written again.
-        file.sync_directory()?;
+        file.files.try_sync_directory(PROMISE)?;
         for slot in [first, 1 - first] {
             if repaired != Some(slot) || kept(Rule::SlotRepaired) {
                 file.write(slot)?;
@@ -177,7 +170,7 @@ impl<F: Files> PromiseFile<F> {
             Step::Renew => self.renew(),
         };
         if let Err(error) = done {
-            self.step = if is_full(&error) && self.step != Step::Renew {
+            self.step = if error.is_full() && self.step != Step::Renew {
                 Step::Write(0)
             } else {
                 Step::Renew
@@ -192,7 +185,10 @@ impl<F: Files> PromiseFile<F> {
     }
 
     /// Writes the last promise again if its file was removed or changed. Returns whether it was.
-    pub(crate) fn restore(&mut self) -> Result<bool, DiskError> {
+    ///
+    /// # Errors
+    /// As the file system says. The call may be repeated.
+    pub fn restore(&mut self) -> Result<bool, DiskError> {
         let is_lost = self.step == Step::Nothing
             && match self.files.read(PROMISE) {
                 Ok(bytes) => !bytes.starts_with(&[self.slot_bytes(0), self.slot_bytes(1)].concat()),
@@ -208,38 +204,16 @@ impl<F: Files> PromiseFile<F> {
     fn renew(&mut self) -> Result<(), DiskError> {
         let mut bytes = self.slot_bytes(0);
         bytes.extend(self.slot_bytes(1));
-        let files = &mut self.files;
-        files.create(NEW).map_err(failed(files, "creating", NEW))?;
-        files
-            .append(NEW, &bytes)
-            .map_err(failed(files, "writing", NEW))?;
-        files.sync(NEW).map_err(failed(files, "syncing", NEW))?;
-        files
-            .rename(NEW, PROMISE)
-            .map_err(failed(files, "renaming", NEW))?;
-        self.sync_directory()
-    }
-
-    fn sync_directory(&mut self) -> Result<(), DiskError> {
-        self.files.sync_directory().map_err(failed(
-            &self.files,
-            "syncing the directory of",
-            PROMISE,
-        ))
+        self.files.try_create(NEW)?;
+        self.files.try_append(NEW, &bytes)?;
+        self.files.try_publish(NEW, PROMISE)
     }
 
     fn write(&mut self, slot: usize) -> Result<(), DiskError> {
         let bytes = self.slot_bytes(slot);
         self.files
-            .overwrite(PROMISE, (slot * SLOT) as u64, &bytes)
-            .map_err(failed(&self.files, "writing", PROMISE))?;
-        self.sync()
-    }
-
-    fn sync(&mut self) -> Result<(), DiskError> {
-        self.files
-            .sync(PROMISE)
-            .map_err(failed(&self.files, "syncing", PROMISE))
+            .try_overwrite(PROMISE, (slot * SLOT) as u64, &bytes)?;
+        self.files.try_sync(PROMISE)
     }
 
     fn slot_bytes(&self, slot: usize) -> Vec<u8> {
@@ -264,10 +238,7 @@ impl<F: Files> PromiseFile<F> {
     /// Takes the newer slot; returns the other one if it differs, and the slot that is least
     /// likely to be the only durable copy: a damaged one, or else the one that was written last.
     fn read(&mut self) -> Result<(Option<usize>, usize), DiskError> {
-        let bytes = self
-            .files
-            .read(PROMISE)
-            .map_err(failed(&self.files, "reading", PROMISE))?;
+        let bytes = self.files.try_read(PROMISE)?;
         let path = self.files.path(PROMISE);
         if bytes.starts_with(format_1::PROMISE_START) {
             let (owner, promise) = format_1::promise(&bytes).ok_or(DiskError::LostPromise(path))?;
@@ -321,8 +292,7 @@ pub struct Promised {
 /// # Errors
 /// As [`PromiseFile::open`].
 pub fn read_promise<F: Files>(mut files: F) -> Result<Option<Promised>, DiskError> {
-    let names = files.list().map_err(failed(&files, "listing", ""))?;
-    if !names.iter().any(|name| name == PROMISE) {
+    if !files.try_exists(PROMISE)? {
         return Ok(None);
     }
     let mut file = PromiseFile {
@@ -354,17 +324,6 @@ fn read_slot(bytes: &[u8], at: u64) -> Option<(Slot, Option<Arc<Epoch>>)> {
         return Some((slot, Some(Arc::new(epoch))));
     }
     Some((record.read(Kind::Promise)?, None))
-}
-
-/// Whether there is no room, or the quota is used up.
-fn is_full(error: &DiskError) -> bool {
-    let DiskError::Io { source, .. } = error else {
-        return false;
-    };
-    matches!(
-        source.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
 }
 
 #[cfg(test)]

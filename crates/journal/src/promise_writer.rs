@@ -27,33 +27,14 @@ pub enum PromiseStep {
     Made(Promise),
 }
 
-/// Writes promises, one at a time.
-#[derive(Debug)]
-pub struct PromiseWriter<F> {
-    file: PromiseFile<F>,
-}
-
-impl<F: Files> PromiseWriter<F> {
-    /// A writer to this file.
-    pub fn new(file: PromiseFile<F>) -> PromiseWriter<F> {
-        PromiseWriter { file }
-    }
-
+impl<F: Files> PromiseFile<F> {
     /// Begins a promise, once the previous one is made. `epoch` is the group's present epoch, if
     /// the members have changed since the start.
-    pub fn begin(&mut self, promise: Promise, epoch: Option<Arc<Epoch>>) {
+    pub fn begin_in(&mut self, promise: Promise, epoch: Option<Arc<Epoch>>) {
         if let Some(epoch) = epoch {
-            self.file.remember(epoch);
+            self.remember(epoch);
         }
-        self.file.begin(promise);
-    }
-
-    /// Writes the last promise again if its file was removed or changed. Returns whether it was.
-    ///
-    /// # Errors
-    /// As the file system says. The call may be repeated.
-    pub fn restore(&mut self) -> Result<bool, DiskError> {
-        self.file.restore()
+        self.begin(promise);
     }
 
     /// Does the next step. `log_durable` says whether all writes to the log that came before the
@@ -62,8 +43,8 @@ impl<F: Files> PromiseWriter<F> {
         if !log_durable && kept(Rule::PromiseAfterLog) {
             return PromiseStep::AwaitsLog;
         }
-        let promise = self.file.promise();
-        match self.file.go_on() {
+        let promise = self.promise();
+        match self.go_on() {
             Ok(false) => PromiseStep::Unfinished,
             Err(error) if kept(Rule::FailedPromiseRetried) => {
                 PromiseStep::Failed(message(promise, &error))
@@ -74,10 +55,7 @@ impl<F: Files> PromiseWriter<F> {
 }
 
 fn message(promise: Promise, error: &DiskError) -> String {
-    let cause = match error {
-        DiskError::Io { what, path, source } => format!("{what} {}: {source}", path.display()),
-        other => other.to_string(),
-    };
+    let cause = error.cause();
     format!(
         "the promise of view {} can't be written ({cause}): this replica stops taking part, keeps \
          its state, and retries; don't stop it while the others need its in-memory state",

@@ -18,7 +18,7 @@ use crate::disk_log::{
     Current, DiskLog, Header, Identity, checkpoint_name, failed, log_name, parse_name,
 };
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::format::{FORMAT, number_of, same_version};
 use crate::mark::{MARK, Slots};
 use crate::migration::{migrate, remove_old};
@@ -85,7 +85,7 @@ impl<F: Files> DiskLog<F> {
         leaves_backlog: bool,
     ) -> Result<(DiskLog<F>, Option<Found>), DiskError> {
         migrate(&mut files, identity)?;
-        let names = files.list().map_err(failed(&files, "listing", ""))?;
+        let names = files.try_list()?;
         let numbers = log_numbers(&names);
         let checkpoints = names.iter().filter_map(|it| parse_name(it, "checkpoint-"));
         let checkpoint = match checkpoints.max() {
@@ -101,11 +101,10 @@ impl<F: Files> DiskLog<F> {
         if let Some(mark) =
             mark.filter(|mark| numbers.last().is_none_or(|last| *last < mark.number))
         {
-            return Err(DiskError::Damaged {
-                path: log.files.path(&log_name(mark.number)),
-                offset: 0,
-                what: "it was durable, but is missing".into(),
-            });
+            let name = log_name(mark.number);
+            return Err(log
+                .files
+                .damaged(&name, 0, "it was durable, but is missing"));
         }
         let mut replayed = Replayed {
             leaves_backlog,
@@ -132,20 +131,16 @@ impl<F: Files> DiskLog<F> {
         let base = log.starts[0].op;
         let covered = checkpoint.as_ref().map_or(OpNumber(0), |known| known.op);
         if base > covered {
-            return Err(DiskError::Damaged {
-                path: log.files.path(&log_name(log.starts[0].number)),
-                offset: 0,
-                what: format!(
-                    "the log starts after op {base}, and the checkpoint or the file before it is missing"
-                ),
-            });
+            let what = format!(
+                "the log starts after op {base}, and the checkpoint or the file before it is missing"
+            );
+            return Err(log.files.damaged(&log_name(log.starts[0].number), 0, &what));
         }
         if let Some(checkpoint) = checkpoint {
             let op = checkpoint.op;
-            let what = |error| DiskError::Damaged {
-                path: log.files.path(&checkpoint_name(op)),
-                offset: 0,
-                what: format!("{error}"),
+            let what = |error| {
+                log.files
+                    .damaged(&checkpoint_name(op), 0, &format!("{error}"))
             };
             stored.apply(Write::Checkpoint(checkpoint)).map_err(what)?;
             log.witness(checkpoint_name(op))?;
@@ -157,8 +152,7 @@ impl<F: Files> DiskLog<F> {
         slots.settle(&mut log.files)?;
         remove_old(&mut log.files, &names, numbers[0])?;
         if names.iter().any(|name| name == TEMPORARY) {
-            let removed = log.files.remove(TEMPORARY);
-            removed.map_err(failed(&log.files, "removing", TEMPORARY))?;
+            log.files.try_remove(TEMPORARY)?;
         }
         log.checkpointed = log.starts[0];
         if replayed.has_backlog {
@@ -274,11 +268,7 @@ impl<F: Files> DiskLog<F> {
     fn rewrite(&mut self, name: &str, bytes: &[u8], durable: u64) -> Result<(), DiskError> {
         let tail = usize::try_from(durable).ok().and_then(|at| bytes.get(at..));
         match tail.filter(|tail| !tail.is_empty() && kept(Rule::TailRewritten)) {
-            Some(tail) => self.files.overwrite(name, durable, tail).map_err(failed(
-                &self.files,
-                "writing",
-                name,
-            )),
+            Some(tail) => self.files.try_overwrite(name, durable, tail),
             None => Ok(()),
         }
     }
@@ -288,36 +278,23 @@ impl<F: Files> DiskLog<F> {
         if length == 0 {
             // The power went while the file was being begun. It is removed, and the one before it
             // is the last.
-            self.files
-                .remove(name)
-                .map_err(failed(&self.files, "removing", name))?;
+            self.files.try_remove(name)?;
             let before = self.starts.back().map(|start| start.number);
             return match before {
                 None => Ok(()),
                 Some(before) => {
                     let name = log_name(before);
-                    let bytes =
-                        self.files
-                            .read(&name)
-                            .map_err(failed(&self.files, "reading", &name))?;
+                    let bytes = self.files.try_read(&name)?;
                     self.settle(&name, before, bytes.len() as u64, 0)
                 }
             };
         }
         if torn > 0 {
-            self.files
-                .truncate(name, length)
-                .map_err(failed(&self.files, "cutting", name))?;
+            self.files.try_truncate(name, length)?;
         }
-        self.files
-            .sync(name)
-            .map_err(failed(&self.files, "syncing", name))?;
+        self.files.try_sync(name)?;
         // The process that began this file may have ended before its name was durable.
-        self.files.sync_directory().map_err(failed(
-            &self.files,
-            "syncing the directory of",
-            name,
-        ))?;
+        self.files.try_sync_directory(name)?;
         self.current = Some(Current {
             number,
             length,
@@ -331,9 +308,7 @@ impl<F: Files> DiskLog<F> {
     fn discard(mut self, names: &[String]) -> Result<DiskLog<F>, DiskError> {
         // The mark goes first: left alone it would vouch for a log that is gone.
         if names.iter().any(|name| name == MARK) {
-            self.files
-                .remove(MARK)
-                .map_err(failed(&self.files, "removing", MARK))?;
+            self.files.try_remove(MARK)?;
             self.files
                 .sync_directory()
                 .map_err(failed(&self.files, "syncing", ""))?;
@@ -342,16 +317,8 @@ impl<F: Files> DiskLog<F> {
             let ours = parse_name(name, "log-").is_some()
                 || parse_name(name, "checkpoint-").is_some()
                 || name == TEMPORARY;
-            let there = ours
-                && self
-                    .files
-                    .list()
-                    .map_err(failed(&self.files, "listing", ""))?
-                    .contains(name);
-            if there {
-                self.files
-                    .remove(name)
-                    .map_err(failed(&self.files, "removing", name))?;
+            if ours && self.files.try_exists(name)? {
+                self.files.try_remove(name)?;
             }
         }
         self.files
@@ -416,10 +383,10 @@ pub(crate) fn vouched_for(
 
 /// Reads every file; the first one of another version is an error.
 fn refuse_other_versions<F: Files>(files: &mut F) -> Result<(), DiskError> {
-    let names = files.list().map_err(failed(files, "listing", ""))?;
+    let names = files.try_list()?;
     for name in names {
         if let Some(number) = number_of(&name) {
-            let bytes = files.read(&name).map_err(failed(files, "reading", &name))?;
+            let bytes = files.try_read(&name)?;
             same_version(files, &name, &bytes, number)?;
         }
     }

@@ -8,7 +8,7 @@ use electrode_vr::Write;
 use crate::checkpoint::TEMPORARY;
 use crate::disk_log::{Current, DiskLog, Header, failed, log_name, parse_name};
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::mark::Proof;
 use crate::pace::FileStart;
 use crate::record::{Kind, encode_in};
@@ -30,7 +30,7 @@ impl<F: Files> DiskLog<F> {
         };
         let version = self.version();
         let files = &mut self.files;
-        let names = files.list().map_err(failed(files, "listing", ""))?;
+        let names = files.try_list()?;
         let numbers = names.iter().filter_map(|name| parse_name(name, "log-"));
         let last = numbers
             .chain(self.current.as_ref().map(|current| current.number))
@@ -95,8 +95,7 @@ impl<F: Files> DiskLog<F> {
             if parse_name(&name, "log-").is_some()
                 || parse_name(&name, "checkpoint-").is_some_and(|op| op != after.0)
             {
-                let removed = self.files.remove(&name);
-                removed.map_err(failed(&self.files, "removing", &name))?;
+                self.files.try_remove(&name)?;
             }
         }
         self.mark_anew()

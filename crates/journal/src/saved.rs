@@ -16,9 +16,8 @@ use electrode_vr::{GroupId, RestoreError, SavedState, Shown, Source, StoredCheck
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::CheckpointHeader;
-use crate::disk_log::failed;
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::format::FORMAT;
 use crate::pieces::PieceWriter;
 use crate::record::{Kind, decode_any};
@@ -211,9 +210,7 @@ fn open_parts<F: Files>(
     files: &F,
     name: &str,
 ) -> Result<(About, SavedState, Batches, WithLog), DiskError> {
-    let bytes = files
-        .read_at(name, 0, FIRST)
-        .map_err(failed(files, "reading", name))?;
+    let bytes = files.try_read_at(name, 0, FIRST)?;
     let path = files.path(name);
     let (version, first) =
         decode_any(&bytes, NUMBER, 0).ok_or_else(|| DiskError::NoSavedState(path.clone()))?;

@@ -7,9 +7,8 @@
 
 use electrode_vr::{SavedState, UnixTime};
 
-use crate::disk_log::failed;
 use crate::error::DiskError;
-use crate::files::Files;
+use crate::files::{Files, NamedErrors};
 use crate::promise::{PROMISE, read_promise};
 use crate::saved::{About, open_with_log, temporary, write_saved};
 
@@ -60,8 +59,7 @@ pub fn save_stopped<F: Files>(
 /// # Errors
 /// As the file system says.
 pub fn open_stopped<F: Files>(mut files: F) -> Result<Stopped, DiskError> {
-    let names = files.list().map_err(failed(&files, "listing", ""))?;
-    if !names.iter().any(|name| name == STOPPED) {
+    if !files.try_exists(STOPPED)? {
         return Ok(Stopped::Nothing);
     }
     let (about, state, log) = match open_with_log(&files, STOPPED) {

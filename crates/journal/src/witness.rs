@@ -10,7 +10,7 @@ use electrode_vr::rules::{Rule, kept};
 
 use crate::disk_log::{DiskLog, failed, log_name, parse_name};
 use crate::error::DiskError;
-use crate::files::{Files, is_missing};
+use crate::files::{Files, NamedErrors, is_missing};
 
 /// No record is shorter. The last so many bytes of one have the log's digest.
 const BYTES: usize = 32;
@@ -79,10 +79,7 @@ impl<F: Files> DiskLog<F> {
 
     /// Renames the log files and checkpoints that this log hasn't written. They may be an operator's only copy.
     pub(crate) fn keep_foreign_files(&mut self) -> Result<(), DiskError> {
-        let names = self
-            .files
-            .list()
-            .map_err(failed(&self.files, "listing", ""))?;
+        let names = self.files.try_list()?;
         for name in &names {
             let is_data = parse_name(name, "log-")
                 .or(parse_name(name, "checkpoint-"))

@@ -1,9 +1,9 @@
-//! The schedule of the thread that runs the shipped [`PromiseWriter`].
+//! The schedule of the thread that runs the shipped [`PromiseFile`].
 
 use std::sync::Arc;
 
 use electrode_journal::forgetful::Forgetful;
-use electrode_journal::{PromiseFile, PromiseStep, PromiseWriter};
+use electrode_journal::{PromiseFile, PromiseStep};
 use electrode_vr::{Epoch, Promise};
 
 use crate::plan::{MS, US};
@@ -13,7 +13,7 @@ use crate::random::Random;
 const RETRY: u64 = 20 * MS;
 
 pub(crate) struct Keeper {
-    writer: PromiseWriter<Forgetful>,
+    writer: PromiseFile<Forgetful>,
     /// The epoch of the next promises, if the members have changed since the start.
     epoch: Option<Arc<Epoch>>,
     /// Nanoseconds that a slot takes at most.
@@ -27,7 +27,7 @@ pub(crate) struct Keeper {
 impl Keeper {
     pub(crate) fn new(file: PromiseFile<Forgetful>, delay: u64) -> Keeper {
         Keeper {
-            writer: PromiseWriter::new(file),
+            writer: file,
             epoch: None,
             delay,
             due: None,
@@ -57,7 +57,7 @@ impl Keeper {
 
     /// Begins to make a promise.
     pub(super) fn store(&mut self, promise: Promise, at: u64, random: &mut Random) {
-        self.writer.begin(promise, self.epoch.clone());
+        self.writer.begin_in(promise, self.epoch.clone());
         self.due = Some(at + self.moment(random));
     }
 
