@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -20,7 +20,7 @@ use smol::channel::{Receiver, Sender};
 use smol::future::FutureExt;
 
 use crate::RequestError;
-use crate::datagrams::{never_fragment, parts_of_client};
+use crate::datagrams::{any_source, never_fragment, parts_of_client};
 use crate::load::Load;
 use crate::routes::{Resolver, Routes};
 use crate::session::{Session, Settings, Wanted};
@@ -761,11 +761,7 @@ impl Shared {
 }
 
 fn connected(address: SocketAddr) -> io::Result<smol::Async<std::net::UdpSocket>> {
-    let local: SocketAddr = match address {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = std::net::UdpSocket::bind(local)?;
+    let socket = std::net::UdpSocket::bind(any_source(address))?;
     never_fragment(&socket, address.is_ipv6())?;
     socket.connect(address)?;
     smol::Async::new(socket)

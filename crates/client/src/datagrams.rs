@@ -5,7 +5,7 @@ use std::collections::hash_map::RandomState;
 use std::collections::{HashMap, VecDeque};
 use std::hash::BuildHasher;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -65,6 +65,15 @@ pub fn never_fragment(socket: impl AsFd, ipv6: bool) -> io::Result<()> {
     Ok(())
 }
 
+/// The address to bind for sending to this peer, which leaves the choice of the source to the kernel.
+#[must_use]
+pub fn any_source(peer: SocketAddr) -> SocketAddr {
+    match peer {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    }
+}
+
 /// Whether the kernel refused a datagram as too long for its interface.
 #[must_use]
 pub fn is_too_long(error: &io::Error) -> bool {
@@ -84,11 +93,7 @@ impl Datagrams {
     /// # Errors
     /// The kernel gives no socket.
     pub fn towards(peer: SocketAddr) -> io::Result<Datagrams> {
-        let any: IpAddr = match peer {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        };
-        Datagrams::at((any, 0).into())
+        Datagrams::at(any_source(peer))
     }
 
     /// A socket at a free port of this address's host.

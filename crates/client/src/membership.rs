@@ -140,7 +140,7 @@ impl Membership {
                 token: Token(RandomState::new().hash_one(0)),
                 request: RequestNumber(RequestNumber::READS),
             };
-            let mut missing = self.ask(question, &[])?;
+            let mut missing = self.ask(question, &[]);
             let round = until.min(Instant::now() + AGAIN);
             while missing > 0
                 && let Some((answer, _)) = self.answer(question, round)?
@@ -220,21 +220,15 @@ impl Membership {
         if has(epoch, members) {
             return Ok(epoch.clone());
         }
-        let (until, op) = (Instant::now() + patience, wish.encode());
+        let until = Instant::now() + patience;
         let mut number = epoch.number;
         let mut reason = None;
         while Instant::now() < until {
-            let request = RequestNumber(u64::from(number) + 1);
-            let question = Question {
-                client: ClientId::GROUP,
-                token: proof(&self.key, self.group, request, &op),
-                request,
-            };
-            self.ask(question, &op)?;
+            let (question, _) = self.send_admin_request(number, wish);
             let round = Instant::now() + AGAIN;
             while let Some((answer, _)) = self.answer(question, round)? {
-                match answer {
-                    Answer::Group(GroupReply::Members(now)) if now.number > number => {
+                match answer.accepted()? {
+                    Some(GroupReply::Members(now)) if now.number > number => {
                         self.learn_addresses(&now);
                         if has(&now, members) {
                             return Ok(now);
@@ -243,16 +237,12 @@ impl Membership {
                         (number, reason) = (now.number, Some(NEW_EPOCH.into()));
                         break;
                     }
-                    Answer::Group(GroupReply::Refused(why)) => {
-                        return Err(MembershipError::Refused(why));
-                    }
-                    Answer::Group(GroupReply::NotYet(why)) => {
+                    Some(GroupReply::NotYet(why)) => {
                         reason = Some(why);
                         break;
                     }
-                    Answer::Old => return Err(MembershipError::TooOld),
                     // Any reply shows that the key is right.
-                    Answer::Group(_) | Answer::Elsewhere => {
+                    _ => {
                         reason.get_or_insert_with(|| NO_PRIMARY.into());
                     }
                 }
@@ -280,24 +270,17 @@ impl Membership {
         let (mut number, mut view) = (epoch.number, self.view);
         let mut reason = None;
         while Instant::now() < until {
-            let request = RequestNumber(u64::from(number) + 1);
-            let op = Wish::HandOver { view, to }.encode();
-            let question = Question {
-                client: ClientId::GROUP,
-                token: proof(&self.key, self.group, request, &op),
-                request,
-            };
-            self.ask(question, &op)?;
+            let (question, _) = self.send_admin_request(number, &Wish::HandOver { view, to });
             let round = Instant::now() + SOON;
             while let Some((answer, now)) = self.answer(question, round)? {
-                match answer {
-                    Answer::Group(GroupReply::Members(at)) if at.number != number => {
+                match answer.accepted()? {
+                    Some(GroupReply::Members(at)) if at.number != number => {
                         same_members(&epoch, &at)?;
                         (number, view, reason) = (at.number, now, Some(NEW_EPOCH.into()));
                         break;
                     }
                     // Only a primary answers this.
-                    Answer::Group(GroupReply::Members(_)) => {
+                    Some(GroupReply::Members(_)) => {
                         let leads = members.primary(now);
                         if to.map_or(now > view, |to| to == leads) {
                             return Ok(leads);
@@ -305,12 +288,8 @@ impl Membership {
                         view = now;
                         break;
                     }
-                    Answer::Group(GroupReply::Refused(why)) => {
-                        return Err(MembershipError::Refused(why));
-                    }
-                    Answer::Group(GroupReply::NotYet(why)) => reason = Some(why),
-                    Answer::Old => return Err(MembershipError::TooOld),
-                    Answer::Group(_) | Answer::Elsewhere => {
+                    Some(GroupReply::NotYet(why)) => reason = Some(why),
+                    _ => {
                         reason.get_or_insert_with(|| "no other replica has taken over".into());
                     }
                 }
@@ -319,8 +298,20 @@ impl Membership {
         Err(reason.map_or(MembershipError::NoKey, MembershipError::NotYet))
     }
 
+    /// Sends an admin request for this epoch to every replica. Returns its numbers, and how many copies left.
+    fn send_admin_request(&mut self, epoch: u32, wish: &Wish) -> (Question, usize) {
+        let request = RequestNumber(u64::from(epoch) + 1);
+        let op = wish.encode();
+        let question = Question {
+            client: ClientId::GROUP,
+            token: proof(&self.key, self.group, request, &op),
+            request,
+        };
+        (question, self.ask(question, &op))
+    }
+
     /// Asks every replica that is known; returns how many questions left.
-    fn ask(&mut self, question: Question, op: &[u8]) -> Result<usize, MembershipError> {
+    fn ask(&mut self, question: Question, op: &[u8]) -> usize {
         let envelope = Envelope::of_client(self.group);
         let mut message = Vec::new();
         encode_request(&envelope, question, Cookie(0), op, &mut message);
@@ -329,7 +320,7 @@ impl Membership {
             let sent = self.socket.send_to(&message, **to);
             sent.is_ok()
         });
-        Ok(sent.count())
+        sent.count()
     }
 
     /// The next answer to this question, and the view that it comes from.
@@ -369,10 +360,11 @@ impl Membership {
 
     /// Adds the addresses of an epoch's members; false if all of them were known.
     fn learn_addresses(&mut self, epoch: &Epoch) -> bool {
-        let follow = |member: &&Member| member.standing != Standing::Former;
-        let members = epoch.members.iter().filter(follow);
         let before = self.addresses.len();
-        for address in members.filter_map(|member| member.address.parse().ok()) {
+        for address in epoch
+            .current()
+            .filter_map(|member| member.address.parse().ok())
+        {
             if !self.addresses.contains(&address) {
                 self.addresses.push(address);
             }
@@ -391,6 +383,18 @@ enum Answer {
     Old,
 }
 
+impl Answer {
+    /// The reply to an admin request, if there is one. A refusal, or a release that is too old, ends the request.
+    fn accepted(self) -> Result<Option<GroupReply>, MembershipError> {
+        match self {
+            Answer::Group(GroupReply::Refused(why)) => Err(MembershipError::Refused(why)),
+            Answer::Group(reply) => Ok(Some(reply)),
+            Answer::Elsewhere => Ok(None),
+            Answer::Old => Err(MembershipError::TooOld),
+        }
+    }
+}
+
 /// A wish stays good in a later epoch with the same members. The group begins one by itself when its
 /// level of operations rises (protocol.md, rule 29).
 fn same_members(before: &Epoch, now: &Epoch) -> Result<(), MembershipError> {
@@ -403,7 +407,7 @@ fn same_members(before: &Epoch, now: &Epoch) -> Result<(), MembershipError> {
 /// Whether these are the members of an epoch.
 fn has(epoch: &Epoch, members: &[Member]) -> bool {
     let follow = |member: &&Member| member.standing != Standing::Former;
-    let count = epoch.members.iter().filter(follow).count();
+    let count = epoch.current().count();
     let all = members.iter().filter(follow);
     count == all.clone().count() && all.clone().all(|member| epoch.members.contains(member))
 }

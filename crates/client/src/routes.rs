@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Standing, Time};
+use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Time};
 
 /// How long the first address may leave a request unanswered, in nanoseconds. The timeout doubles at
 /// each switch, so that a slow link settles on the address that works.
@@ -37,7 +37,7 @@ struct Route {
     switches: u32,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Routes {
     all: [Route; MAX_REPLICAS],
     /// Whether a member list is known.
@@ -48,11 +48,7 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn new(configured: &[SocketAddr]) -> Routes {
-        let mut routes = Routes {
-            all: Default::default(),
-            listed: false,
-            silent: None,
-        };
+        let mut routes = Routes::default();
         routes.configure(configured);
         routes
     }
@@ -77,8 +73,7 @@ impl Routes {
     /// Takes a newer member list. An address that has changed since the last list is used at once.
     pub(crate) fn list(&mut self, epoch: &Epoch) {
         for (replica, route) in (0..).map(ReplicaId).zip(&mut self.all) {
-            let member = epoch.member(replica);
-            let member = member.filter(|member| member.standing != Standing::Former);
+            let member = epoch.current_member(replica);
             let listed = member.and_then(|member| member.address.parse().ok());
             let changed = self.listed && listed != route.listed;
             if changed || listed.is_none() || route.used.is_none() {

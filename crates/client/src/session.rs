@@ -23,8 +23,8 @@ use electrode_vr::{
     SplitMix64, Time, Token, View,
 };
 use electrode_wire::{
-    CLIENT, ClientKey, Cookie, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS,
-    Question, ReplyRef, ReplyView, encode_request,
+    ClientKey, Cookie, Envelope, FLAG_AGAIN, FLAG_KERNEL, FLAG_NUMBER, FLAG_PACKS, Question,
+    ReplyRef, ReplyView, encode_request,
 };
 
 use crate::RequestError;
@@ -151,6 +151,19 @@ pub struct Transmit<'a> {
 }
 
 impl Transmit<'_> {
+    /// One without an operation, with the receiver's cookie among these.
+    fn bare(to: ReplicaId, envelope: Envelope, question: Question, cookies: &[Cookie]) -> Self {
+        Transmit {
+            to,
+            envelope,
+            question,
+            cookie: cookies[to.index()],
+            op: &[],
+            payload: None,
+            packs: false,
+        }
+    }
+
     /// Encodes it in place of what is in `datagram`, signed if there is a key.
     pub fn encode(&self, key: Option<&ClientKey>, datagram: &mut Vec<u8>) {
         let (envelope, question, cookie) = (&self.envelope, self.question, self.cookie);
@@ -304,7 +317,7 @@ impl Session {
     pub fn new(settings: Settings, entropy: u64) -> Session {
         let count = settings.replicas;
         let mut session = Session {
-            evidence: Evidence::new(),
+            evidence: Evidence::default(),
             cookies: vec![Cookie(0); MAX_REPLICAS],
             packs: [false; MAX_REPLICAS],
             settings,
@@ -390,17 +403,7 @@ impl Session {
         deadline: Time,
     ) -> Result<(), RequestError> {
         self.numbers |= wanted == Wanted::Number;
-        if op.len() > self.settings.op_bytes {
-            return Err(RequestError::TooLarge {
-                length: op.len(),
-                limit: self.settings.op_bytes,
-            });
-        }
-        if self.queue.len() >= self.settings.queue {
-            return Err(RequestError::QueueFull {
-                waiting: self.queue.len(),
-            });
-        }
+        self.check_limits(op.len(), self.queue.len())?;
         self.queue.push_back(Queued {
             token,
             op,
@@ -412,6 +415,18 @@ impl Session {
         Ok(())
     }
 
+    /// Refuses an operation of this length that would wait behind so many others.
+    fn check_limits(&self, length: usize, waiting: usize) -> Result<(), RequestError> {
+        let limit = self.settings.op_bytes;
+        if length > limit {
+            return Err(RequestError::TooLarge { length, limit });
+        }
+        if waiting >= self.settings.queue {
+            return Err(RequestError::QueueFull { waiting });
+        }
+        Ok(())
+    }
+
     /// Says whether other sessions that share this one's datagrams have requests in flight. A request is
     /// offered to the primary's kernel only while it is alone: several are cheaper in one datagram.
     pub fn set_crowded(&mut self, crowded: bool) {
@@ -420,13 +435,8 @@ impl Session {
 
     /// Gives each datagram that is due to `send`.
     pub fn transmit(&mut self, now: Time, mut send: impl FnMut(Transmit<'_>)) {
-        let envelope = Envelope {
-            group: self.group,
-            // A request names its client's key there, if there is one (`ClientKey::sign`).
-            epoch: 0,
-            sender: CLIENT,
-            flags: 0,
-        };
+        // A request names its client's key in the epoch, if there is one (`ClientKey::sign`).
+        let envelope = Envelope::of_client(self.group);
         self.transmit_news(envelope, &mut send);
         self.transmit_probe(envelope, &mut send);
         self.transmit_registration(now, envelope, &mut send);
@@ -560,11 +570,7 @@ impl Session {
                 self.on_done(now, index, &[], Some(op))
             }
             ReplyRef::ResultTooLarge { length } => {
-                let pending = self.pending.remove(index)?;
-                self.fail(pending, |_| RequestError::result_too_large(length));
-                self.retire_if_nobody_waits();
-                self.admit(now);
-                None
+                self.on_failed(now, index, RequestError::result_too_large(length))
             }
             // The reply's view has told the primary already.
             ReplyRef::NotPrimary => None,
@@ -583,7 +589,7 @@ impl Session {
             ReplyRef::NoSession => {
                 // The outcome of every request in flight is unknown.
                 for pending in std::mem::take(&mut self.pending) {
-                    self.fail(pending, |_| RequestError::SessionLost);
+                    self.fail(pending, RequestError::SessionLost);
                 }
                 self.spent = true;
                 self.admit(now);
@@ -591,24 +597,16 @@ impl Session {
             }
             ReplyRef::TooLarge { limit } => {
                 let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-                let pending = self.pending.remove(index)?;
-                let length = pending.asked.op.len();
-                self.fail(pending, |_| RequestError::TooLarge { length, limit });
+                let length = self.pending[index].asked.op.len();
                 self.settings.op_bytes = self.settings.op_bytes.min(limit);
                 // Its number will never be executed, and so no later one.
                 self.spent = true;
-                self.retire_if_nobody_waits();
-                self.admit(now);
-                None
+                self.on_failed(now, index, RequestError::TooLarge { length, limit })
             }
             ReplyRef::Forbidden => {
-                let pending = self.pending.remove(index)?;
-                self.fail(pending, |_| RequestError::Forbidden);
                 // Its number will never be executed, and so no later one.
                 self.spent = true;
-                self.retire_if_nobody_waits();
-                self.admit(now);
-                None
+                self.on_failed(now, index, RequestError::Forbidden)
             }
             ReplyRef::Unavailable => {
                 // There may be another primary already, so the next retry goes to all replicas.
@@ -619,6 +617,15 @@ impl Session {
             // The request wasn't a read or a registration, or offered to the kernel.
             ReplyRef::NotRead | ReplyRef::Registered(_) | ReplyRef::Committed(_) => None,
         }
+    }
+
+    /// The pending request with this index ends without a result.
+    fn on_failed<'a>(&mut self, now: Time, index: usize, error: RequestError) -> Option<Done<'a>> {
+        let pending = self.pending.remove(index)?;
+        self.fail(pending, error);
+        self.retire_if_nobody_waits();
+        self.admit(now);
+        None
     }
 
     /// The pending request with this index was executed, or is sure to be.
@@ -644,7 +651,7 @@ impl Session {
         self.retire_if_nobody_waits();
         self.admit(now);
         if lacks_number {
-            self.fail(pending, |_| RequestError::NoNumber);
+            self.fail(pending, RequestError::NoNumber);
             return None;
         }
         let Queued { token, op, .. } = pending.asked;
@@ -702,22 +709,18 @@ impl Session {
 
     /// Lets time pass: expired requests fail, and unanswered ones become due again.
     pub fn on_time(&mut self, now: Time) {
-        let expired = self.queue.iter().any(|queued| queued.deadline <= now);
-        for queued in if expired {
-            std::mem::take(&mut self.queue)
-        } else {
-            VecDeque::new()
-        } {
+        let mut queue = std::mem::take(&mut self.queue);
+        queue.retain(|queued| {
             if queued.deadline <= now {
-                let error = self.unsent(waited_ms(&queued, now));
+                let error = self.unsent(waited_ms(queued, now));
                 self.failed.push_back(Failed {
                     token: queued.token,
                     error,
                 });
-            } else {
-                self.queue.push_back(queued);
             }
-        }
+            queued.deadline > now
+        });
+        self.queue = queue;
         for index in 0..self.pending.len() {
             let pending = &mut self.pending[index];
             if !pending.abandoned && pending.asked.deadline <= now {
@@ -735,7 +738,7 @@ impl Session {
         for mut read in std::mem::take(&mut self.reads) {
             if read.asked.deadline <= now {
                 let error = self.evidence.judge(self.group, waited_ms(&read.asked, now));
-                self.fail(read, |_| error);
+                self.fail(read, error);
                 continue;
             }
             read.retry_if_due(now);
@@ -889,9 +892,8 @@ impl Session {
         }
     }
 
-    fn fail(&mut self, pending: Pending, error: impl FnOnce(&Pending) -> RequestError) {
+    fn fail(&mut self, pending: Pending, error: RequestError) {
         if !pending.abandoned {
-            let error = error(&pending);
             self.failed.push_back(Failed {
                 token: pending.asked.token,
                 error,

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{
     Receiver, RecvTimeoutError, Sender, SyncSender, TryRecvError, channel, sync_channel,
 };
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ use electrode_vr::{Limits, LogBounds, LogEnd, OpNumber, Time, View, Write};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
+use crate::lock;
 pub(crate) use directory::{Directory, READS};
 use marking::Marking;
 use room::Room;
@@ -384,7 +385,7 @@ impl Journal {
     pub(crate) fn persisted(&mut self) -> Result<Option<(View, OpNumber)>, DiskError> {
         // The level-triggered event is read before the news, so that later news signal it again.
         let _ = counted(|| rustix::io::read(&self.shared.event, &mut [0; 8]));
-        let mut news = self.shared.news();
+        let mut news = lock(&self.shared.news);
         match news.failed.take() {
             Some(error) => Err(error),
             None => Ok(news.persisted.take()),
@@ -399,7 +400,10 @@ impl Journal {
 
     /// The error after which nothing becomes durable any more.
     pub(crate) fn error(&self) -> DiskError {
-        self.shared.news().failed.take().unwrap_or(DiskError::Gone)
+        lock(&self.shared.news)
+            .failed
+            .take()
+            .unwrap_or(DiskError::Gone)
     }
 }
 
@@ -428,14 +432,9 @@ impl Drop for Journal {
 }
 
 impl Shared {
-    fn news(&self) -> MutexGuard<'_, News> {
-        // Two plain values stay consistent after any panic.
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reports an error, unless an earlier one is waiting.
     fn fail(&self, error: DiskError) {
-        self.news().failed.get_or_insert(error);
+        lock(&self.news).failed.get_or_insert(error);
         self.ring();
     }
 

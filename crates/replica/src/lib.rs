@@ -54,7 +54,14 @@ pub use state::StateError;
 pub use stop::Stop;
 pub use supervisor::{feed_watchdog, notify_manager, without_signals};
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use electrode_vr::StateMachine;
+
+/// Locks a mutex, also if it is poisoned: the values that threads share stay consistent after any panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Runs one replica of `machine` on the calling thread until it is told to stop (by [`Stop`], or by
 /// SIGTERM or SIGINT where [`Options::handle_signals`] says so).

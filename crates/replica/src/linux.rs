@@ -222,9 +222,8 @@ impl Storage for Linux {
     }
 
     fn remember(&mut self, epoch: &Arc<Epoch>) {
-        let members = epoch.members.iter();
-        let members = members.filter(|member| member.standing != Standing::Former);
-        let listed: Vec<String> = members
+        let listed: Vec<String> = epoch
+            .current()
             .map(|member| match member.standing {
                 Standing::Learner => format!("{} (learner)", member.replica),
                 _ => member.replica.to_string(),

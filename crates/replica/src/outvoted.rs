@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use electrode_journal::saved::{About, temporary, write_saved};
 use electrode_vr::SavedState;
 
 use crate::journal::Directory;
-use crate::without_signals;
+use crate::{lock, without_signals};
 
 /// A file's name is these around a number that counts up.
 const PREFIX: &str = "outvoted-";
@@ -153,10 +153,6 @@ impl OutvotedFiles {
             Err(error) => failed(&self.shared, format!("starting a thread: {error}")),
         }
     }
-}
-
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn failed(shared: &Mutex<Shared>, why: String) {

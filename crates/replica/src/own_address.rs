@@ -3,14 +3,15 @@
 //! A machine's own name often gives addresses that no other machine reaches: loopback from its hosts
 //! file, or the address of a bridge for containers.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use electrode_client::datagrams::any_source;
 use electrode_client::{GroupKey, Membership};
 use electrode_dataplane::interface_with;
 use electrode_driver::NOWHERE;
-use electrode_vr::{Epoch, ReplicaId, Standing};
+use electrode_vr::{Epoch, ReplicaId};
 
 use crate::error::RunError;
 use crate::inspect::member_list;
@@ -143,9 +144,7 @@ fn is_loopback(address: &SocketAddr) -> bool {
 }
 
 fn listed_at(epoch: &Epoch, replica: ReplicaId) -> Option<SocketAddr> {
-    let member = epoch.member(replica);
-    let member = member.filter(|member| member.standing != Standing::Former)?;
-    member.address.parse().ok()
+    epoch.current_member(replica)?.address.parse().ok()
 }
 
 /// The other members that are on other machines, each at its configured address if it has one.
@@ -168,11 +167,7 @@ fn remote_peers(
 
 /// The address that the kernel's route to this peer sends from.
 fn source_towards(peer: SocketAddr) -> Option<SocketAddr> {
-    let any: IpAddr = match peer {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
+    let socket = UdpSocket::bind(any_source(peer)).ok()?;
     socket.connect(peer).ok()?;
     let source = socket.local_addr().ok();
     source.filter(|source| !is_loopback(source))

@@ -8,7 +8,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use electrode_client::GroupKey;
 use electrode_client::{MembershipError, StateReader};
@@ -491,7 +491,5 @@ pub fn group_of(digits: Option<&str>) -> GroupId {
 /// The wall clock.
 #[must_use]
 pub fn now() -> UnixTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let ms = since.unwrap_or_default().as_millis();
-    UnixTime(u64::try_from(ms).unwrap_or(u64::MAX))
+    crate::clock::wall()
 }

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6, UdpSocket};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
+use electrode_client::datagrams::never_fragment;
 use electrode_client::train::send_train;
 use electrode_driver::BATCH;
 use electrode_wire::pack::{is_train, join, may_join, unpack};
@@ -87,7 +88,7 @@ impl Socket {
     /// Binds `address`.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
         let socket = UdpSocket::bind(address)?;
-        never_fragment(&socket, address)?;
+        never_fragment(&socket, address.is_ipv6())?;
         // Large queues help but aren't needed, so a refusal by the system's limits is no error.
         let _ = sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES));
@@ -282,20 +283,6 @@ impl Socket {
         self.composed = 0;
         left
     }
-}
-
-/// Sets "don't fragment" for all datagrams. The kernel's knowledge of a path is ignored, since a
-/// forged ICMP message can change it. Only the interface's own limit counts.
-fn never_fragment(socket: &UdpSocket, own: SocketAddr) -> io::Result<()> {
-    match own {
-        SocketAddr::V4(_) => {
-            sockopt::set_ip_mtu_discover(socket, sockopt::Ipv4PathMtuDiscovery::PROBE)?;
-        }
-        SocketAddr::V6(_) => {
-            sockopt::set_ipv6_mtu_discover(socket, sockopt::Ipv6PathMtuDiscovery::PROBE)?;
-        }
-    }
-    Ok(())
 }
 
 impl AsFd for Socket {

@@ -19,7 +19,7 @@ use rustix::fs::{FlockOperation, flock};
 use crate::journal::Directory;
 pub(crate) use keeper::{Keeper, Promised};
 use moved::{Followed, inode};
-pub(crate) use watch::{CHECK_PERIOD, Restorer, Watch, cause, unrestored};
+pub(crate) use watch::{CHECK_PERIOD, Restorer, Watch, unrestored};
 
 /// The file that is locked; it stays empty.
 const LOCK: &str = "lock";

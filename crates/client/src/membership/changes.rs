@@ -39,7 +39,7 @@ impl Membership {
         address: SocketAddr,
         timeout: Duration,
     ) -> Result<(Epoch, ReplicaId), MembershipError> {
-        let mut members = current(epoch);
+        let mut members: Vec<Member> = epoch.current().cloned().collect();
         if address.port() == 0 || address.ip().is_unspecified() {
             return Err(invalid(format!("{address}: expected a host and a port")));
         }
@@ -77,7 +77,7 @@ pub fn changed(
     promote: Option<ReplicaId>,
     remove: Option<ReplicaId>,
 ) -> Result<Vec<Member>, MembershipError> {
-    let mut members = current(epoch);
+    let mut members: Vec<Member> = epoch.current().cloned().collect();
     let place = |members: &[Member], index: ReplicaId| {
         let place = members.iter().position(|member| member.replica == index);
         place.ok_or_else(|| invalid(format!("{index}: no member of the group has this index")))
@@ -116,22 +116,14 @@ pub fn check_addresses(members: &[Member]) -> Result<(), MembershipError> {
 /// The members as a configuration file, each at its index.
 #[must_use]
 pub fn as_config(epoch: &Epoch) -> String {
-    let members = current(epoch);
-    let places = members.iter().map(|member| member.replica.0 + 1).max();
+    let places = epoch.current().map(|member| member.replica.0 + 1).max();
     let mut text = String::new();
     for index in 0..places.unwrap_or(0) {
-        let member = members.iter().find(|member| member.replica.0 == index);
+        let member = epoch.current_member(ReplicaId(index));
         let address = member.map_or("none", |member| &member.address);
         let _ = writeln!(text, "replica {address}");
     }
     text
-}
-
-/// The members without those that were removed.
-fn current(epoch: &Epoch) -> Vec<Member> {
-    let mut members = epoch.members.clone();
-    members.retain(|member| member.standing != Standing::Former);
-    members
 }
 
 fn invalid(why: String) -> MembershipError {

@@ -4,9 +4,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use electrode_vr::{ClientId, GroupReply, Loss, OpNumber, ReplicaId, RequestNumber, Wish};
+use electrode_vr::{GroupReply, Loss, OpNumber, ReplicaId, Wish};
 
-use super::{AGAIN, Answer, Membership, MembershipError, Question, proof};
+use super::{AGAIN, Answer, Membership, MembershipError};
 
 /// Why a group that answers doesn't serve, if no replica gives a reason.
 const NO_VIEW: &str = "no view has started; `electrode status` shows what each replica waits for. The new primary needs 0.6.0 or later";
@@ -17,13 +17,7 @@ const NOT_SERVING: &str = "the group doesn't serve; see `electrode status`. If i
 impl Membership {
     /// Sends an admin request to all replicas, and returns the replies of one round.
     fn round_of(&mut self, epoch: u32, wish: &Wish) -> Result<Vec<Answer>, MembershipError> {
-        let (request, op) = (RequestNumber(u64::from(epoch) + 1), wish.encode());
-        let question = Question {
-            client: ClientId::GROUP,
-            token: proof(&self.key, self.group, request, &op),
-            request,
-        };
-        let sent = self.ask(question, &op)?;
+        let (question, sent) = self.send_admin_request(epoch, wish);
         let until = Instant::now() + AGAIN;
         let mut answers = Vec::new();
         while answers.len() < sent
@@ -62,17 +56,13 @@ impl Membership {
             }
             for answer in answers {
                 reason.get_or_insert_with(|| NO_VIEW.to_owned());
-                match answer {
-                    Answer::Group(GroupReply::Loss(loss)) => return Ok(loss),
+                match answer.accepted()? {
+                    Some(GroupReply::Loss(loss)) => return Ok(loss),
                     // The operator has accepted this loss, and not that of a later power cut.
-                    Answer::Group(GroupReply::Waiting(view)) => last_normal = last_normal.or(view),
-                    Answer::Group(GroupReply::Members(now)) => epoch = now.number,
-                    Answer::Group(GroupReply::NotYet(why)) => reason = Some(why),
-                    Answer::Group(GroupReply::Refused(why)) => {
-                        return Err(MembershipError::Refused(why));
-                    }
-                    Answer::Old => return Err(MembershipError::TooOld),
-                    Answer::Group(_) | Answer::Elsewhere => {}
+                    Some(GroupReply::Waiting(view)) => last_normal = last_normal.or(view),
+                    Some(GroupReply::Members(now)) => epoch = now.number,
+                    Some(GroupReply::NotYet(why)) => reason = Some(why),
+                    _ => {}
                 }
             }
         }
@@ -91,20 +81,16 @@ impl Membership {
             let wish = Wish::ConfirmLoss(loss.map_or(OpNumber(0), |loss| loss.op));
             for answer in self.round_of(epoch, &wish)? {
                 reason.get_or_insert_with(|| NOT_SERVING.to_owned());
-                match answer {
-                    Answer::Group(GroupReply::Loss(Some(open)))
+                match answer.accepted()? {
+                    Some(GroupReply::Loss(Some(open)))
                         if loss.is_none_or(|known| known == open) =>
                     {
                         (loss, reason) =
                             (Some(open), Some("the confirmation isn't committed".into()));
                     }
-                    Answer::Group(GroupReply::Loss(_)) => return Ok(loss),
-                    Answer::Group(GroupReply::Members(now)) => epoch = now.number,
-                    Answer::Group(GroupReply::Refused(why)) => {
-                        return Err(MembershipError::Refused(why));
-                    }
-                    Answer::Old => return Err(MembershipError::TooOld),
-                    Answer::Group(_) | Answer::Elsewhere => {}
+                    Some(GroupReply::Loss(_)) => return Ok(loss),
+                    Some(GroupReply::Members(now)) => epoch = now.number,
+                    _ => {}
                 }
             }
         }

@@ -17,14 +17,7 @@ impl Session {
         self.pending.clear();
         self.spent = true;
         let to = self.members.primary(self.view);
-        Some(Transmit {
-            to,
-            envelope: Envelope::of_client(self.group),
-            question,
-            cookie: self.cookies[to.index()],
-            op: &[],
-            payload: None,
-            packs: false,
-        })
+        let envelope = Envelope::of_client(self.group);
+        Some(Transmit::bare(to, envelope, question, &self.cookies))
     }
 }

@@ -6,10 +6,10 @@ use electrode_vr::{GroupId, MAX_REPLICAS, ReplicaId};
 use crate::RequestError;
 
 /// Counts of sent datagrams, and the group that answered last.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Evidence {
     /// Per replica, the datagrams that left and weren't reported as undeliverable.
-    outstanding: Vec<u64>,
+    outstanding: [u64; MAX_REPLICAS],
     /// Whether a reply has come. The counts can't show that: each fragment may be reported.
     has_arrived: bool,
     /// The group of the last reply, if it is another than ours.
@@ -17,14 +17,6 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    pub(super) fn new() -> Evidence {
-        Evidence {
-            outstanding: vec![0; MAX_REPLICAS],
-            has_arrived: false,
-            foreign: None,
-        }
-    }
-
     pub(super) fn sent(&mut self, to: ReplicaId) {
         self.outstanding[to.index()] += 1;
     }

@@ -52,19 +52,12 @@ impl Session {
         let Some(to) = self.news.due.take() else {
             return;
         };
-        send(Transmit {
-            to,
-            envelope,
-            question: Question {
-                client: ClientId::GROUP,
-                token: self.token,
-                request: RequestNumber(RequestNumber::READS),
-            },
-            cookie: self.cookies[to.index()],
-            op: &[],
-            payload: None,
-            packs: false,
-        });
+        let question = Question {
+            client: ClientId::GROUP,
+            token: self.token,
+            request: RequestNumber(RequestNumber::READS),
+        };
+        send(Transmit::bare(to, envelope, question, &self.cookies));
     }
 
     pub(super) fn on_news(&mut self, reply: &ReplyView<'_>) {

@@ -61,15 +61,7 @@ impl Session {
             request: RequestNumber(RequestNumber::READS + self.nearest.probe),
         };
         for to in self.members.voters() {
-            send(Transmit {
-                to,
-                envelope,
-                question,
-                cookie: self.cookies[to.index()],
-                op: &[],
-                payload: None,
-                packs: false,
-            });
+            send(Transmit::bare(to, envelope, question, &self.cookies));
         }
     }
 }

@@ -36,15 +36,7 @@ impl Session {
         op: Vec<u8>,
         deadline: Time,
     ) -> Result<(), RequestError> {
-        let limit = self.settings.op_bytes;
-        if op.len() > limit {
-            let length = op.len();
-            return Err(RequestError::TooLarge { length, limit });
-        }
-        if self.reads.len() >= self.settings.queue {
-            let waiting = self.reads.len();
-            return Err(RequestError::QueueFull { waiting });
-        }
+        self.check_limits(op.len(), self.reads.len())?;
         let number = RequestNumber(self.next_read | near.map_or(0, |_| RequestNumber::NEARBY));
         self.next_read = self.next_read.wrapping_add(1) | RequestNumber::READS;
         let asked = Queued {
@@ -113,7 +105,7 @@ impl Session {
             ReplyRef::Forbidden => RequestError::Forbidden,
         };
         let read = self.reads.remove(index)?;
-        self.fail(read, |_| error);
+        self.fail(read, error);
         None
     }
 }

@@ -69,15 +69,8 @@ impl Session {
         for to in self.members.voters() {
             if due.is_for(to, primary) {
                 self.evidence.sent(to);
-                send(Transmit {
-                    to,
-                    envelope,
-                    question: Question::registration(self.token),
-                    cookie: self.cookies[to.index()],
-                    op: &[],
-                    payload: None,
-                    packs: false,
-                });
+                let question = Question::registration(self.token);
+                send(Transmit::bare(to, envelope, question, &self.cookies));
             }
         }
     }

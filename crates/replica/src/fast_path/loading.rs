@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use electrode_dataplane::{
@@ -14,8 +14,8 @@ use electrode_vr::{Durability, Members};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::error::RunError;
-use crate::interface;
 use crate::options::{self, Accelerate, Options};
+use crate::{interface, lock};
 
 /// With a larger MTU a frame may not fit the page that an XDP program without fragments gets.
 const ONE_PAGE_MTU: u32 = 3000;
@@ -142,7 +142,7 @@ impl Loading {
             let panicked = |_| Err(AttachError::Build("the loading thread panicked".into()));
             let loaded = catch_unwind(AssertUnwindSafe(|| shared.load(plan)));
             if let Err(error) = loaded.unwrap_or_else(panicked) {
-                shared.finish(shared.lock(), Err(error));
+                shared.finish(lock(&shared.state), Err(error));
             }
         })?;
         Ok(loading)
@@ -151,7 +151,7 @@ impl Loading {
     /// The result, once the descriptor is readable.
     pub(super) fn take(&self) -> Option<Result<Attached, RunError>> {
         rustix::io::read(&self.0.done, &mut [0; 8]).ok()?;
-        let result = self.0.lock().result.take()?;
+        let result = lock(&self.0.state).result.take()?;
         Some(result.map_err(RunError::from))
     }
 }
@@ -164,7 +164,7 @@ impl AsFd for Loading {
 
 impl Drop for Loading {
     fn drop(&mut self) {
-        let mut state = self.0.lock();
+        let mut state = lock(&self.0.state);
         (state.cancelled, state.result) = (true, None);
         // The thread may keep the descriptor open, and so in the epoll.
         let _ = rustix::io::read(&self.0.done, &mut [0; 8]);
@@ -172,10 +172,6 @@ impl Drop for Loading {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Attaches the planned programs. Where other software has XDP, a best effort is `broadcast`
     /// alone, but not beside another replica's `broadcast`.
     fn load(&self, mut plan: Plan) -> Result<(), AttachError> {
@@ -213,7 +209,7 @@ impl Shared {
         partial: Option<String>,
     ) -> Result<(), AttachError> {
         let loaded = Dataplane::load(options)?;
-        let state = self.lock();
+        let state = lock(&self.state);
         if state.cancelled {
             return Ok(());
         }

@@ -2,13 +2,14 @@
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use electrode_journal::{Files, Mark, Marker};
 
 use super::Shared;
+use crate::lock;
 
 /// The newest mark that the thread hasn't taken.
 type Pending = Mutex<Option<Mark>>;
@@ -51,10 +52,6 @@ impl Marking {
         drop(self.wake);
         let _ = self.thread.join();
     }
-}
-
-fn lock(pending: &Pending) -> MutexGuard<'_, Option<Mark>> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn run<F: Files>(

@@ -8,12 +8,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use electrode_journal::space::{Space, Usage};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use crate::lock;
 
 /// The file in the state directory that holds the reserve.
 const RESERVE: &str = "reserve";
@@ -129,10 +131,7 @@ impl Room {
 
     /// Measures the disk, and logs a change.
     pub(super) fn follow(&self) {
-        let _held = self
-            .reserving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _held = lock(&self.reserving);
         let Some(mut space) = self.measure().filter(|_| !self.is_closed.load(Relaxed)) else {
             return;
         };
@@ -169,10 +168,7 @@ impl Room {
 
     /// The log has found no room. Frees the reserve, or else waits a moment. False: the replica ends.
     pub(super) fn make_or_wait(&self) -> bool {
-        let held = self
-            .reserving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let held = lock(&self.reserving);
         if fs::remove_file(&self.reserve).is_err() {
             // The reason depends on what is lacking.
             self.measure();
@@ -188,10 +184,7 @@ impl Room {
     /// A checkpoint of so many bytes begins. Frees the reserve if it needs that, and returns the bytes of log that
     /// may come meanwhile.
     pub(super) fn begin_checkpoint(&self, state: u64) -> u64 {
-        let _held = self
-            .reserving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _held = lock(&self.reserving);
         self.state.store(state, Relaxed);
         let Some(space) = self.measure() else {
             return u64::MAX;
@@ -221,10 +214,7 @@ impl Room {
     /// Removes a file. Its blocks are freed on the thread: for gigabytes that takes longer than the log may wait.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let (file, bytes) = (File::open(path)?, length(path));
-        let _held = self
-            .reserving
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _held = lock(&self.reserving);
         fs::remove_file(path)?;
         self.closing.fetch_add(bytes, Relaxed);
         let _ = self.removed.send((file, bytes));

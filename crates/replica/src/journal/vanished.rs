@@ -1,9 +1,9 @@
 //! Files of the log that vanish (docs/internals/storage.md, "Files that vanish"): when the writer checks them, and
 //! how it gets the log from the replica's thread.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,8 @@ use electrode_journal::{Check, Files};
 use electrode_vr::{StoredCheckpoint, Write};
 
 use super::{Command, DiskError, Journal, Room, Writer, create};
-use crate::state::{CHECK_PERIOD, Restorer, cause, unrestored};
+use crate::lock;
+use crate::state::{CHECK_PERIOD, Restorer, unrestored};
 
 /// The shortest time between two checks of the last file. One takes some microseconds.
 const CHECK_PAUSE: Duration = Duration::from_millis(1);
@@ -70,7 +71,7 @@ pub(super) struct Vanished {
 impl Vanished {
     fn report(&self, reason: Option<String>) {
         self.is_lost.store(reason.is_some(), SeqCst);
-        *self.reason.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+        *lock(&self.reason) = reason;
     }
 }
 
@@ -165,7 +166,7 @@ impl<F: Files> Writer<F> {
                     return Ok(());
                 }
                 Some(Err(error)) if attempt >= ATTEMPTS => {
-                    let reason = unrestored(directory.display(), &cause(&error));
+                    let reason = unrestored(directory.display(), &error.cause());
                     vanished.report(Some(reason.clone()));
                     if !vanished.has_failed.swap(true, SeqCst) {
                         tracing::error!("{reason}");

@@ -11,6 +11,7 @@ use electrode_vr::{OpNumber, StoredCheckpoint};
 
 use super::vanished::Checks;
 use super::{Command, DiskError, Marking, Room, Shared, failed};
+use crate::lock;
 
 /// How many writes are synced together at most, since their acknowledgements wait for the last of
 /// them.
@@ -105,7 +106,7 @@ impl<F: Files> Writer<F> {
         self.shared.syncs.fetch_add(syncs, Ordering::Relaxed);
         self.shared.answered.fetch_add(answered, Ordering::Relaxed);
         if persisted.is_some() {
-            self.shared.news().persisted = persisted;
+            lock(&self.shared.news).persisted = persisted;
             self.shared.ring();
         }
         if let Some(mark) = self.log.log().durable().filter(|_| answered > 0) {

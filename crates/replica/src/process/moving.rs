@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
 
 use electrode_client::{GroupKey, Membership, MembershipError};
-use electrode_vr::{Epoch, ReplicaId, Standing, Time};
+use electrode_vr::{Epoch, ReplicaId, Time};
 
 use crate::clock::MS;
 use crate::own_address::{REPLY, is_assigned, is_reached};
@@ -195,7 +195,6 @@ fn relist(
 
 /// Whether there is nothing to ask for: the group lists this address, or has removed the replica.
 fn is_listed(epoch: &Epoch, own: ReplicaId, address: SocketAddr) -> bool {
-    epoch.member(own).is_none_or(|member| {
-        member.standing == Standing::Former || member.address == address.to_string()
-    })
+    let member = epoch.current_member(own);
+    member.is_none_or(|member| member.address == address.to_string())
 }

@@ -9,7 +9,7 @@ use electrode_journal::saved::Batches;
 use electrode_journal::stopped::{self, STOPPED, open_stopped};
 use electrode_journal::{Opened, Opening, TRUST};
 use electrode_vr::{
-    Durability, Epoch, GroupId, Members, OpNumber, Promise, SavedState, Standing, Start, Stored,
+    Durability, Epoch, GroupId, Members, OpNumber, Promise, SavedState, Start, Stored,
 };
 
 use crate::clock::Entropy;
@@ -108,8 +108,7 @@ pub(super) fn epoch(
             .retain(|member| configured[member.replica.index()] != NOWHERE);
         return Ok((Arc::new(first), configured));
     };
-    let member = epoch.member(index);
-    if member.is_none_or(|member| member.standing == Standing::Former) {
+    if epoch.current_member(index).is_none() {
         let epoch = epoch.number;
         return Err(Stopped::Removed { epoch }.into());
     }

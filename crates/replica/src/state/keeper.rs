@@ -5,15 +5,16 @@
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use electrode_journal::{DiskError, Files, PromiseFile, PromiseStep, PromiseWriter};
+use electrode_journal::{DiskError, Files, PromiseFile, PromiseStep};
 use electrode_vr::{Epoch, Promise};
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::calls::counted;
+use crate::lock;
 
 /// How long after a failure the write is tried again.
 const RETRY: Duration = Duration::from_millis(500);
@@ -21,7 +22,7 @@ const RETRY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 struct Shared<F> {
     /// The thread that writes holds the lock.
-    writer: Mutex<PromiseWriter<F>>,
+    writer: Mutex<PromiseFile<F>>,
     retry: Duration,
     event: OwnedFd,
     news: Mutex<News>,
@@ -68,7 +69,7 @@ impl<F: Files> Keeper<F> {
 
     fn with(file: PromiseFile<F>, retry: Duration) -> std::io::Result<Keeper<F>> {
         let shared = Shared {
-            writer: Mutex::new(PromiseWriter::new(file)),
+            writer: Mutex::new(file),
             retry,
             event: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
             news: Mutex::default(),
@@ -111,7 +112,7 @@ impl<F: Files> Keeper<F> {
 
     /// The state of the promise that was given last.
     pub(crate) fn promised(&self) -> Promised {
-        let news = self.shared.news();
+        let news = lock(&self.shared.news);
         match () {
             () if news.made == self.ordered => Promised::Durable,
             () if news.log_failed => Promised::LogFailed,
@@ -119,7 +120,7 @@ impl<F: Files> Keeper<F> {
         }
     }
 
-    /// [`PromiseWriter::restore`] for other threads. It leaves the file to a promise that is being made.
+    /// [`PromiseFile::restore`] for other threads. It leaves the file to a promise that is being made.
     pub(super) fn restorer(&self) -> impl Fn() -> Result<bool, DiskError> + Send + use<F> {
         let shared = Arc::clone(&self.shared);
         move || {
@@ -132,7 +133,7 @@ impl<F: Files> Keeper<F> {
 
     /// Why the promise can't be written just now.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.shared.news().trouble.clone()
+        lock(&self.shared.news).trouble.clone()
     }
 }
 
@@ -149,13 +150,8 @@ impl<F> Drop for Keeper<F> {
 }
 
 impl<F> Shared<F> {
-    fn news(&self) -> MutexGuard<'_, News> {
-        // Plain values stay consistent after any panic.
-        self.news.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn tell(&self, change: impl FnOnce(&mut News)) {
-        change(&mut self.news());
+        change(&mut lock(&self.news));
         // If the counter is full, the event is signalled already.
         let _ = rustix::io::write(&self.event, &1_u64.to_ne_bytes());
     }
@@ -163,10 +159,10 @@ impl<F> Shared<F> {
 
 impl<F: Files> Shared<F> {
     fn make(&self, promise: Promise, epoch: Option<Arc<Epoch>>, mut log: Option<Receiver<()>>) {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = lock(&self.writer);
         // A slot's write would create the file without syncing its name. It reports a failure itself.
         let _ = writer.restore();
-        writer.begin(promise, epoch);
+        writer.begin_in(promise, epoch);
         let mut told = false;
         loop {
             match writer.step(log.is_none()) {

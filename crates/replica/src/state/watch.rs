@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use electrode_journal::DiskError;
 
 use super::{Keeper, StateDir};
 use crate::journal::Directory;
+use crate::lock;
 
 /// The time between two checks of all files.
 pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(250);
@@ -39,10 +40,6 @@ pub(crate) struct Watch {
 /// The end of the log's thread.
 #[derive(Debug, Default)]
 pub(crate) struct Restorer(Weak<Shared>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl Watch {
     pub(crate) fn start(state: StateDir, keeper: &Keeper<Directory>) -> io::Result<Watch> {
@@ -111,7 +108,7 @@ impl Restorer {
         let (state, restore_promise) = &mut *lock(&shared.files);
         let lock_restored = state.restore().map_err(|error| error.to_string());
         let restored = lock_restored
-            .and_then(|was_lost| Ok(restore_promise().map_err(|error| cause(&error))? || was_lost));
+            .and_then(|was_lost| Ok(restore_promise().map_err(|error| error.cause())? || was_lost));
         let place = state.directory.display();
         if restored == Ok(true) {
             tracing::error!(
@@ -125,14 +122,6 @@ impl Restorer {
         }
         *lock(&shared.trouble) = trouble;
         !has_trouble
-    }
-}
-
-/// The error without its hint, which may advise a restart.
-pub(crate) fn cause(error: &DiskError) -> String {
-    match error {
-        DiskError::Io { what, path, source } => format!("{what} {}: {source}", path.display()),
-        other => other.to_string(),
     }
 }
 
