@@ -26,8 +26,8 @@ mod pool;
 mod queue;
 mod sent;
 
-pub use parts::{Bounds, Counts, Parts, Refused, Whole, full_packet};
-pub use paths::{FULL_IPV4, FULL_IPV6, SMALL};
+pub use parts::{Bounds, Counts, Parts, Refused, Whole};
+pub use paths::{FULL_IPV4, FULL_IPV6, SMALL, full_packet};
 
 /// Nanoseconds in a microsecond and in a millisecond.
 const US: u64 = 1_000;

@@ -13,7 +13,7 @@ use electrode_wire::part::{
 use electrode_wire::{ClientKey, Envelope, HEADER_BYTES, Header, Key, check};
 use zerocopy::FromBytes;
 
-use crate::paths::{Paths, SAID, SMALL, SMALLEST, full};
+use crate::paths::{Paths, SAID, SMALL, SMALLEST, full_packet};
 use crate::pool::{Name, Pool};
 use crate::queue::{Queue, Waiting};
 use crate::sent::{Ignored, Sending, Sent};
@@ -242,7 +242,7 @@ impl Parts {
             return false;
         };
         let mut others = to.iter().filter(|to| *to != own);
-        others.all(|to| self.paths.limit(now, *to) == full(*to))
+        others.all(|to| self.paths.limit(now, *to) == full_packet(*to))
             && self.paths.copied(*own, said) == 1
     }
 
@@ -555,10 +555,4 @@ fn channel(flags: u8) -> usize {
     } else {
         CLIENTS
     }
-}
-
-/// The longest datagram for `to` that fits a full packet.
-#[must_use]
-pub fn full_packet(to: SocketAddr) -> usize {
-    full(to)
 }

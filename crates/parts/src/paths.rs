@@ -62,7 +62,8 @@ pub(crate) struct Paths {
 }
 
 /// The longest datagram for `to` that fits a full packet.
-pub(crate) fn full(to: SocketAddr) -> usize {
+#[must_use]
+pub fn full_packet(to: SocketAddr) -> usize {
     match to {
         SocketAddr::V4(_) => FULL_IPV4,
         SocketAddr::V6(_) => FULL_IPV6,
@@ -80,7 +81,7 @@ impl Paths {
         let narrow = self.narrow.get(&to.ip()).filter(|it| now < it.until);
         let widest = self
             .interface
-            .map_or(full(to), |it| it.clamp(SMALL, full(to)));
+            .map_or(full_packet(to), |it| it.clamp(SMALL, full_packet(to)));
         narrow.map_or(widest, |it| it.limit)
     }
 

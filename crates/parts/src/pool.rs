@@ -36,7 +36,7 @@ const GONE: usize = 64;
 pub(crate) type Name = (SocketAddr, u64);
 
 /// The messages of one replica, or of all clients.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Pool {
     most: usize,
     weight: usize,
@@ -62,12 +62,7 @@ impl Pool {
     pub(crate) fn new(most: usize) -> Pool {
         Pool {
             most,
-            weight: 0,
-            messages: HashMap::new(),
-            coming: VecDeque::new(),
-            whole: VecDeque::new(),
-            timers: BinaryHeap::new(),
-            round_trip: 0,
+            ..Pool::default()
         }
     }
 

@@ -52,8 +52,9 @@ const AT_ONCE: usize = 64;
 /// A retransmission is looked for among so many of the latest messages: a primary's largest window.
 const IN_FLIGHT: usize = 512;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
+    #[default]
     Connecting,
     Greeted,
     /// It has this challenge, and sends its claim again at that time.
@@ -61,7 +62,7 @@ enum Phase {
     Open,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Outgoing {
     pub(crate) id: Id,
@@ -106,26 +107,10 @@ impl Outgoing {
     pub(crate) fn new(id: Id, now: Time) -> Outgoing {
         Outgoing {
             id,
-            phase: Phase::Connecting,
             since: now,
             stall_timeout: STALLED,
-            was_idle: false,
             proved_at: now,
-            quick_at: None,
-            avoided: Backoff::default(),
-            word: Vec::new(),
-            queue: VecDeque::new(),
-            offset: 0,
-            is_full: false,
-            is_enlarged: false,
-            takes_gmac: false,
-            end: 0,
-            written: 0,
-            arrived: 0,
-            long_end: 0,
-            log_end: 0,
-            log_op: OpNumber(0),
-            named: VecDeque::new(),
+            ..Outgoing::default()
         }
     }
 
