@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::{
-    Accelerate, Hook, Log, OnRole, Options, Process, RedisPort, Reload, Requests, type_name,
+    Accelerate, Hook, Log, OnRole, Options, Process, RedisPort, Reload, type_name,
 };
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
@@ -24,31 +24,12 @@ pub struct Builder<S> {
     machine: S,
     group: Option<Group>,
     index: Option<u8>,
-    name: Option<String>,
     state_dir: Option<PathBuf>,
-    durability: Durability,
     is_adaptive: bool,
-    declines_lease: bool,
-    accelerate: Accelerate,
-    hook: Hook,
-    requests: Requests,
-    interface: Option<String>,
-    key_file: Option<PathBuf>,
-    client_keys: Option<PathBuf>,
-    require_client_key: bool,
-    read_leases: bool,
-    backup_leases: bool,
-    bootstrap: bool,
-    metrics: Option<SocketAddr>,
-    busy_poll: bool,
     batching: bool,
     timeout_factor: Option<u32>,
-    handle_signals: bool,
-    settings: Vec<(String, String)>,
-    watchdog: Option<Duration>,
-    reload: Option<Reload>,
-    on_role: Vec<OnRole>,
-    log: Option<Log>,
+    /// The settings that reach the replica as they are. The others are derived when it starts.
+    options: Options,
 }
 
 /// The source of the configuration.
@@ -65,31 +46,14 @@ impl<S: StateMachine> Builder<S> {
             machine,
             group: None,
             index: None,
-            name: None,
             state_dir: None,
-            durability: Durability::Memory,
             is_adaptive: false,
-            declines_lease: false,
-            accelerate: Accelerate::Auto,
-            hook: Hook::Auto,
-            requests: Requests::ALL,
-            interface: None,
-            key_file: None,
-            client_keys: None,
-            require_client_key: false,
-            read_leases: false,
-            backup_leases: false,
-            bootstrap: false,
-            metrics: None,
-            busy_poll: false,
             batching: true,
             timeout_factor: None,
-            handle_signals: true,
-            settings: Vec::new(),
-            watchdog: None,
-            reload: None,
-            on_role: Vec::new(),
-            log: None,
+            options: Options {
+                handle_signals: true,
+                ..Options::new(Vec::new(), ReplicaId(0), PathBuf::new())
+            },
         }
     }
 
@@ -116,7 +80,7 @@ impl<S: StateMachine> Builder<S> {
     /// restore. The default is [`Application::NAME`], or for a
     /// plain [`StateMachine`] the name of its type: set it before you rename that type.
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = Some(name.into());
+        self.options.app = Some(name.into());
         self
     }
 
@@ -132,7 +96,7 @@ impl<S: StateMachine> Builder<S> {
     /// [`Durability::Memory`]: a replica that restarts recovers from the others, and the state is
     /// lost if more than f replicas end at once.
     pub fn durability(mut self, durability: Durability) -> Self {
-        self.durability = durability;
+        self.options.durability = durability;
         self
     }
 
@@ -148,7 +112,7 @@ impl<S: StateMachine> Builder<S> {
 
     /// Takes no lease under [`Builder::backup_leases`], so that no write waits for this replica. Its reads ask the primary.
     pub fn decline_lease(mut self, declines: bool) -> Self {
-        self.declines_lease = declines;
+        self.options.declines_lease = declines;
         self
     }
 
@@ -156,13 +120,13 @@ impl<S: StateMachine> Builder<S> {
     /// of it, or none where that is impossible (not root, loopback, an old kernel). In that case it
     /// logs a warning with the reason.
     pub fn accelerate(mut self, accelerate: Accelerate) -> Self {
-        self.accelerate = accelerate;
+        self.options.accelerate = accelerate;
         self
     }
 
     /// Where the fast path's programs take incoming packets. The default is [`Hook::Auto`].
     pub fn hook(mut self, hook: Hook) -> Self {
-        self.hook = hook;
+        self.options.hook = hook;
         self
     }
 
@@ -170,35 +134,35 @@ impl<S: StateMachine> Builder<S> {
     /// store's puts without waking the process, which is the default. That needs memory mode, and the
     /// programs `broadcast` and `prepare_ok`.
     pub fn kernel_writes(mut self, kernel_writes: bool) -> Self {
-        self.requests.writes = kernel_writes;
+        self.options.requests.writes = kernel_writes;
         self
     }
 
     /// Whether the primary's kernel answers short reads that were repeated since the last write, which is
     /// the default. That needs [`Builder::read_leases`], and the program `prepare_ok`.
     pub fn kernel_reads(mut self, kernel_reads: bool) -> Self {
-        self.requests.reads = kernel_reads;
+        self.options.requests.reads = kernel_reads;
         self
     }
 
     /// The network interface for the fast path. The default is the interface on the route to the
     /// other replicas.
     pub fn interface(mut self, name: impl Into<String>) -> Self {
-        self.interface = Some(name.into());
+        self.options.interface = Some(name.into());
         self
     }
 
     /// The client keys file: a line `NAME KEY` for each client, optionally restricted by `read` and
     /// `prefix=TEXT`. By default clients need no key.
     pub fn client_keys_file(mut self, file: impl Into<PathBuf>) -> Self {
-        self.client_keys = Some(file.into());
+        self.options.client_keys = Some(file.into());
         self
     }
 
     /// Whether to refuse every client that has neither a key of [`Builder::client_keys_file`] nor the
     /// group's key. It needs [`Builder::group_key_file`]. The line `encrypt` in the configuration implies it.
     pub fn require_client_key(mut self, require: bool) -> Self {
-        self.require_client_key = require;
+        self.options.require_client_key = require;
         self
     }
 
@@ -207,14 +171,14 @@ impl<S: StateMachine> Builder<S> {
     /// accepted, and SIGHUP reloads the file. By default there is no key, and every host that can reach
     /// the replicas' addresses can pose as one of them.
     pub fn group_key_file(mut self, file: impl Into<PathBuf>) -> Self {
-        self.key_file = Some(file.into());
+        self.options.key_file = Some(file.into());
         self
     }
 
     /// Whether this replica, as a primary, serves reads locally while its lease holds. That assumes
     /// that no clock runs an eighth faster than another. By default reads go through the log.
     pub fn read_leases(mut self, read_leases: bool) -> Self {
-        self.read_leases = read_leases;
+        self.options.read_leases = read_leases;
         self
     }
 
@@ -222,26 +186,26 @@ impl<S: StateMachine> Builder<S> {
     /// then wait for every backup that has readers. It implies [`Builder::read_leases`]; give all replicas the same.
     /// [`StateMachine::keys`] spares reads the wait for writes to other keys.
     pub fn backup_leases(mut self, backup_leases: bool) -> Self {
-        self.backup_leases = backup_leases;
+        self.options.backup_leases = backup_leases;
         self
     }
 
     /// Whether this replica creates a new group at once, instead of waiting until all others are up.
     /// Set it on one replica only.
     pub fn bootstrap(mut self, bootstrap: bool) -> Self {
-        self.bootstrap = bootstrap;
+        self.options.bootstrap = bootstrap;
         self
     }
 
     /// Serves Prometheus metrics, health checks and the status page over HTTP at this address.
     pub fn metrics(mut self, address: SocketAddr) -> Self {
-        self.metrics = Some(address);
+        self.options.metrics = Some(address);
         self
     }
 
     /// Whether to spin instead of sleeping. This lowers the latency, but uses a whole CPU.
     pub fn busy_poll(mut self, busy_poll: bool) -> Self {
-        self.busy_poll = busy_poll;
+        self.options.busy_poll = busy_poll;
         self
     }
 
@@ -263,28 +227,28 @@ impl<S: StateMachine> Builder<S> {
     /// signals are blocked for the calling thread and for threads that it starts later. Threads that
     /// were started earlier should block them too.
     pub fn handle_signals(mut self, handle_signals: bool) -> Self {
-        self.handle_signals = handle_signals;
+        self.options.handle_signals = handle_signals;
         self
     }
 
     /// A setting of the state machine that has to be the same on all replicas, such as a quota.
     /// Replicas compare their settings when they connect, and report those that differ.
     pub fn setting(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
-        self.settings.push((name.into(), value.into()));
+        self.options.settings.push((name.into(), value.into()));
         self
     }
 
     /// The timeout of systemd's watchdog, if the unit has one. The default is the unit's own. With
     /// [`Durability::Disk`] it is at most ten seconds, multiplied by the timeout factor.
     pub fn watchdog(mut self, timeout: Duration) -> Self {
-        self.watchdog = Some(timeout);
+        self.options.watchdog = Some(timeout);
         self
     }
 
     /// Called at each SIGHUP, after the keys were reloaded, if the replica handles signals. It runs
     /// on the replica's thread and must return quickly.
     pub fn on_reload(mut self, reload: impl Fn() + Send + Sync + 'static) -> Self {
-        self.reload = Some(Reload(Arc::new(reload)));
+        self.options.reload = Some(Reload(Arc::new(reload)));
         self
     }
 
@@ -292,14 +256,14 @@ impl<S: StateMachine> Builder<S> {
     /// with [`Role::Stopped`](crate::Role::Stopped) at the end. It runs on the replica's thread, so
     /// it must return quickly, must not panic, and must not wait for the group.
     pub fn on_role_change(mut self, call: impl Fn(RoleChange) + Send + Sync + 'static) -> Self {
-        self.on_role.push(OnRole(Arc::new(call)));
+        self.options.on_role.push(OnRole(Arc::new(call)));
         self
     }
 
     /// The writer that the program's `tracing` subscriber logs to. Status and metrics then count the
     /// lines that it dropped.
     pub fn log(mut self, log: Log) -> Self {
-        self.log = Some(log);
+        self.options.log = Some(log);
         self
     }
 
@@ -338,7 +302,7 @@ impl<S: StateMachine> Builder<S> {
     where
         S: Send + 'static,
     {
-        self.handle_signals = false;
+        self.options.handle_signals = false;
         let (options, machine) = self.options()?;
         Running::start(options, machine)
     }
@@ -363,7 +327,7 @@ impl<S: StateMachine> Builder<S> {
     }
 
     pub(crate) fn keys(&self) -> Result<Keys, KeyError> {
-        let file = self.key_file.as_deref();
+        let file = self.options.key_file.as_deref();
         file.map_or(Ok(Key::UNKEYED.into()), read_keys)
     }
 
@@ -386,7 +350,7 @@ impl<S: StateMachine> Builder<S> {
             return Err(RunError::TimeoutFactor(timeout_factor));
         }
         let keys = self.keys()?;
-        if self.name.is_none() {
+        if self.options.app.is_none() {
             let name = type_name::<S>();
             tracing::warn!(
                 "application name not set: using the type's name. Call `.name({name:?})`, so that the type can be renamed"
@@ -401,32 +365,17 @@ impl<S: StateMachine> Builder<S> {
         };
         let options = Options {
             resolver: crate::client::resolver(&config, &addresses),
+            replicas: addresses,
+            index: ReplicaId(index),
+            state_dir,
             keys,
-            key_file: self.key_file,
-            client_keys: self.client_keys,
-            require_client_key: self.require_client_key,
             encrypt: config.encrypt,
-            app: self.name,
-            accelerate: self.accelerate,
-            hook: self.hook,
-            interface: self.interface,
             durability: if self.is_adaptive {
                 Durability::Disk
             } else {
-                self.durability
+                self.options.durability
             },
-            declines_lease: self.declines_lease,
-            read_leases: self.read_leases,
-            backup_leases: self.backup_leases,
-            bootstrap: self.bootstrap,
-            metrics: self.metrics,
-            busy_poll: self.busy_poll,
-            handle_signals: self.handle_signals,
-            settings: self.settings,
-            watchdog: self.watchdog,
-            reload: self.reload,
-            on_role: self.on_role,
-            log: self.log,
+
             timing: Timing {
                 sync_delay: if self.is_adaptive {
                     Timing::SYNC_DELAY
@@ -436,12 +385,12 @@ impl<S: StateMachine> Builder<S> {
                 ..Timing::default().slower(timeout_factor)
             },
             timeout_factor,
-            requests: self.requests,
+
             limits: match self.batching {
                 true => Limits::default(),
                 false => Limits::default().without_batching(),
             },
-            ..Options::new(addresses, ReplicaId(index), state_dir)
+            ..self.options
         };
         Ok((options, self.machine))
     }
@@ -480,31 +429,11 @@ impl<P: Release> Builder<P> {
             machine: Upgraded::new(self.machine),
             group: self.group,
             index: self.index,
-            name: self.name,
             state_dir: self.state_dir,
-            durability: self.durability,
             is_adaptive: self.is_adaptive,
-            declines_lease: self.declines_lease,
-            accelerate: self.accelerate,
-            hook: self.hook,
-            requests: self.requests,
-            interface: self.interface,
-            key_file: self.key_file,
-            client_keys: self.client_keys,
-            require_client_key: self.require_client_key,
-            read_leases: self.read_leases,
-            backup_leases: self.backup_leases,
-            bootstrap: self.bootstrap,
-            metrics: self.metrics,
-            busy_poll: self.busy_poll,
             batching: self.batching,
             timeout_factor: self.timeout_factor,
-            handle_signals: self.handle_signals,
-            settings: self.settings,
-            watchdog: self.watchdog,
-            reload: self.reload,
-            on_role: self.on_role,
-            log: self.log,
+            options: self.options,
         }
     }
 }

@@ -37,11 +37,7 @@ impl Members {
         encrypt: bool,
         cluster: Option<Cluster>,
     ) -> Result<Members, AdminError> {
-        let current = epoch
-            .members
-            .iter()
-            .filter(|it| it.standing != Standing::Former);
-        let replicas = current.map(|member| Member {
+        let replicas = epoch.current().map(|member| Member {
             index: member.replica.0,
             address: member.address.clone(),
             votes: member.standing == Standing::Voter,
