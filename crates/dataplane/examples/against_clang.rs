@@ -117,8 +117,8 @@ fn print_times_of_a_backup(backup: &mut [Dataplane; 2]) -> io::Result<()> {
     ] {
         // Each series begins with an empty log.
         for dataplane in backup.iter_mut() {
-            dataplane.fence();
-            dataplane.arm(VIEW, false, OpNumber(0));
+            dataplane.host_mut().fence();
+            dataplane.host_mut().arm(VIEW, false, OpNumber(0));
         }
         singly(what, backup, |dataplane, runner, round| {
             let message = prepare(round as u64 + 1, bytes, 0);
@@ -136,8 +136,8 @@ fn print_times_of_a_primary(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let op = OpNumber(1);
     for dataplane in primary.iter_mut() {
-        dataplane.fence();
-        dataplane.arm(VIEW, true, op);
+        dataplane.host_mut().fence();
+        dataplane.host_mut().arm(VIEW, true, op);
     }
     let message = Message::PrepareOk(PrepareOk {
         sign: electrode_vr::LifeSign(0),
@@ -147,7 +147,7 @@ fn print_times_of_a_primary(
     });
     let ack = frame(1, 0, &encoded(1, 0, &message));
     singly("prepare_ok: counted", primary, |dataplane, runner, _| {
-        dataplane.open_slot(op);
+        dataplane.host_mut().open_slot(op);
         let ran = runner.measure("dispatch", &ack, 1)?;
         assert_eq!(ran.verdict, 1, "XDP_DROP");
         Ok(ran.time)
@@ -191,8 +191,8 @@ fn armed(index: u8, object: &[u8]) -> Result<Dataplane, AttachError> {
         },
         object,
     )?;
-    dataplane.set_group(GROUP);
-    dataplane.arm(VIEW, index == 0, OpNumber(0));
+    dataplane.host_mut().set_group(GROUP.0);
+    dataplane.host_mut().arm(VIEW, index == 0, OpNumber(0));
     Ok(dataplane)
 }
 

@@ -338,36 +338,26 @@ impl Loaded {
         allow_generic: bool,
     ) -> Result<(FdLink, Hook), AttachError> {
         let name = || name.to_owned();
-        let program = xdp(&mut self.ebpf, "dispatch")?;
-        let (id, hook) = match program.attach_to_if_index(interface, XdpMode::Driver) {
-            Ok(id) => (id, Hook::Native),
-            Err(error) if is_occupied(&error) => return Err(occupied(name())),
-            Err(error) if allow_generic => {
-                tracing::warn!(%error, interface = name(), "no native XDP; using generic XDP, which is slower");
-                match program.attach_to_if_index(interface, XdpMode::Skb) {
-                    Ok(id) => (id, Hook::Generic),
-                    Err(error) if is_occupied(&error) => return Err(occupied(name())),
-                    Err(error) => {
-                        return Err(AttachError::NoNativeXdp {
-                            interface: name(),
-                            reason: chain(&error),
-                        });
-                    }
-                }
-            }
-            Err(error) => {
-                return Err(AttachError::NoNativeXdp {
-                    interface: name(),
-                    reason: chain(&error),
-                });
-            }
+        let program: &mut Xdp = program_of(&mut self.ebpf, "dispatch")?;
+        let no_xdp = |error| AttachError::NoNativeXdp {
+            interface: name(),
+            reason: chain(&error),
         };
-        let link = program
-            .take_link(id)
-            .map_err(|error| AttachError::NoNativeXdp {
-                interface: name(),
-                reason: chain(&error),
-            })?;
+        let (attached, hook) = match program.attach_to_if_index(interface, XdpMode::Driver) {
+            Err(error) if allow_generic && !is_occupied(&error) => {
+                tracing::warn!(%error, interface = name(), "no native XDP; using generic XDP, which is slower");
+                (
+                    program.attach_to_if_index(interface, XdpMode::Skb),
+                    Hook::Generic,
+                )
+            }
+            attached => (attached, Hook::Native),
+        };
+        let id = match attached {
+            Err(error) if is_occupied(&error) => return Err(occupied(name())),
+            attached => attached.map_err(no_xdp)?,
+        };
+        let link = program.take_link(id).map_err(no_xdp)?;
         // aya falls back to an attachment by netlink without an error, and that one would outlive
         // this process.
         let link = FdLink::try_from(link).map_err(|_| AttachError::NoLink(name()))?;
@@ -380,7 +370,7 @@ impl Loaded {
         direction: TcAttachType,
         interface: &str,
     ) -> Result<(TcLink, Hook), AttachError> {
-        let program = classifier(&mut self.ebpf, name)?;
+        let program: &mut SchedClassifier = program_of(&mut self.ebpf, name)?;
         // Ours pass on all that isn't theirs, and a program in front of them might not.
         let order = TcAttachOptions::TcxOrder(LinkOrder::first());
         let id = program.attach_with_options(interface, direction, order);
@@ -406,17 +396,10 @@ pub(crate) fn take(ebpf: &mut Ebpf, name: &str) -> Result<Map, AttachError> {
         .ok_or_else(|| AttachError::Maps(format!("no map {name}")))
 }
 
-fn xdp<'e>(ebpf: &'e mut Ebpf, name: &'static str) -> Result<&'e mut Xdp, AttachError> {
-    let program = ebpf
-        .program_mut(name)
-        .ok_or_else(|| AttachError::Build(format!("no program {name}")))?;
-    program.try_into().map_err(|error| refused(name, &error))
-}
-
-pub(crate) fn classifier<'e>(
-    ebpf: &'e mut Ebpf,
-    name: &'static str,
-) -> Result<&'e mut SchedClassifier, AttachError> {
+pub(crate) fn program_of<'e, P>(ebpf: &'e mut Ebpf, name: &'static str) -> Result<P, AttachError>
+where
+    P: TryFrom<&'e mut Program, Error = ProgramError>,
+{
     let program = ebpf
         .program_mut(name)
         .ok_or_else(|| AttachError::Build(format!("no program {name}")))?;

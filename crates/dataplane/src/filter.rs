@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use aya::maps::{MapData, ProgramArray};
 use aya::programs::links::Link as _;
 use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
-use aya::programs::{ProgramFd, TcAttachType};
+use aya::programs::{ProgramFd, SchedClassifier, TcAttachType};
 use bpf_asm::builder::{self, ProgArray, TC_ACT_UNSPEC};
 use bpf_asm::object::Object;
 use electrode_vr::SplitMix64;
@@ -127,7 +127,7 @@ impl Filter {
                 let _ = left.detach();
             }
         }
-        let filter = attach::classifier(&mut ebpf, NAME)?;
+        let filter: &mut SchedClassifier = attach::program_of(&mut ebpf, NAME)?;
         let mut attach_at = |priority| {
             let options = NlOptions {
                 priority,

@@ -25,8 +25,8 @@ use std::time::Duration;
 use aya::maps::{MapData, PerCpuArray, RingBuf};
 use electrode_fastpath::abi::{PEERS, Peer, TARGET_RESOLVED, Target, peers};
 use electrode_fastpath::counters::Counters;
-use electrode_fastpath::host::{Heard, Host, Identity, Memory};
-use electrode_vr::{GroupId, Members, OpNumber, ReplicaId, View};
+use electrode_fastpath::host::{Host, Identity, Memory};
+use electrode_vr::{Members, ReplicaId};
 
 pub use attach::AttachError;
 use attach::Loaded;
@@ -144,7 +144,7 @@ pub struct Dataplane {
 }
 
 impl Dataplane {
-    /// Loads and attaches the programs, fenced: the kernel takes nothing until [`Dataplane::arm`].
+    /// Loads and attaches the programs, fenced: the kernel takes nothing until [`Host::arm`].
     /// The calling thread must be the one that takes turns. When it dies, `alive` no longer says
     /// that the process lives.
     ///
@@ -434,35 +434,6 @@ impl Dataplane {
         &mut self.host
     }
 
-    /// Sets the group's id, once it is known; takes effect with the next [`Dataplane::arm`].
-    pub fn set_group(&mut self, group: GroupId) {
-        self.host.set_group(group.0);
-    }
-
-    /// Stops the kernel's part at once; returns the last op that it accepted. The caller has to
-    /// take the records up to that op next.
-    pub fn fence(&mut self) -> OpNumber {
-        self.host.fence()
-    }
-
-    /// Starts the kernel's part.
-    pub fn arm(&mut self, view: View, primary: bool, last_op: OpNumber) {
-        self.host.arm(view, primary, last_op);
-    }
-
-    /// Claims `after + 1 ..= last` for a backup that appends them itself; false if the kernel
-    /// accepted an op first.
-    #[inline]
-    pub fn claim(&mut self, after: OpNumber, last: OpNumber) -> bool {
-        self.host.claim(after, last)
-    }
-
-    /// Opens the quorum slot of `op`, the primary's last op. Its Prepare is about to leave.
-    #[inline]
-    pub fn open_slot(&mut self, op: OpNumber) {
-        self.host.open_slot(op);
-    }
-
     /// Takes one stored Prepare (the whole message, header first) from the ring into `message`;
     /// false if there is none at present.
     ///
@@ -492,34 +463,6 @@ impl Dataplane {
         record.clear();
         record.extend_from_slice(&next);
         true
-    }
-
-    /// The open slots above `commit` with acks that weren't reported yet, newest first:
-    /// `(op, acks)`.
-    #[inline]
-    pub fn acks(&mut self, commit: OpNumber, out: &mut Vec<(OpNumber, u16)>) {
-        self.host.acks(commit, out);
-    }
-
-    /// The life signs of each backup (acks that the kernel kept) since the last call.
-    #[inline]
-    pub fn heard(&mut self, out: &mut Vec<Heard>) {
-        self.host.heard(out);
-    }
-
-    /// Call right before sleeping in epoll: from then on a completed quorum wakes the process. If
-    /// it returns true, a quorum is complete already: don't sleep. With `wake_on_store` the next
-    /// stored Prepare wakes it too (an idle backup); without, only a ring that fills up does.
-    #[inline]
-    pub fn before_sleep(&mut self, wake_on_store: bool) -> bool {
-        self.host.before_sleep(wake_on_store)
-    }
-
-    /// Call right after epoll returned: a completed quorum needs no notice while user space is
-    /// awake.
-    #[inline]
-    pub fn after_sleep(&mut self) {
-        self.host.after_sleep();
     }
 
     /// Whether the ring holds a record (perhaps not yet submitted).

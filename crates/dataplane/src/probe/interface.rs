@@ -11,7 +11,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
 
 use super::{Foreign, PROGRAM, Refusal, load};
-use crate::attach::{AttachError, chain, is_forbidden, is_occupied};
+use crate::attach::{AttachError, chain, is_forbidden, is_occupied, program_of};
 use crate::neighbours::{interface_index, interface_name};
 use crate::netlink::Netlink;
 use crate::rtnetlink::{LinkEntry, NeighbourEntry};
@@ -118,10 +118,7 @@ pub fn xdp(interface: u32, native: bool) -> Attachable {
         Ok(ebpf) => ebpf,
         Err(refusal) => return refusal.into(),
     };
-    let program: Option<&mut Xdp> = ebpf
-        .program_mut(PROGRAM)
-        .and_then(|program| program.try_into().ok());
-    let Some(program) = program else {
+    let Ok(program) = program_of::<&mut Xdp>(&mut ebpf, PROGRAM) else {
         return Attachable::No("no probe".into());
     };
     let mode = if native {
@@ -152,10 +149,7 @@ pub fn tcx(interface: &str) -> Attachable {
         Ok(ebpf) => ebpf,
         Err(refusal) => return refusal.into(),
     };
-    let program: Option<&mut SchedClassifier> = ebpf
-        .program_mut(PROGRAM)
-        .and_then(|program| program.try_into().ok());
-    let Some(program) = program else {
+    let Ok(program) = program_of::<&mut SchedClassifier>(&mut ebpf, PROGRAM) else {
         return Attachable::No("no probe".into());
     };
     let order = TcAttachOptions::TcxOrder(LinkOrder::default());

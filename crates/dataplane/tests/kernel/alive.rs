@@ -126,14 +126,20 @@ fn who_is_not_in_office_is_answered_for_by_nobody() {
     refused(&mut group, &ask, XDP_DROP, "dropped_silent");
     // After a fence and an arm the old turn doesn't count, since it belongs to its generation.
     group.dataplane.host_mut().had_turn(Some(TO_COME));
-    group.dataplane.fence();
+    group.dataplane.host_mut().fence();
     refused(&mut group, &ask, XDP_PASS, "passed_fenced");
     group.dataplane.host_mut().had_turn(Some(TO_COME));
-    group.dataplane.arm(View(VIEW), true, OpNumber(0));
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW), true, OpNumber(0));
     refused(&mut group, &ask, XDP_DROP, "dropped_silent");
     // A backup isn't answered for.
     let mut group = Group::new(V4, 0, 3, INGRESS);
-    group.dataplane.arm(View(VIEW + 1), false, OpNumber(0));
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW + 1), false, OpNumber(0));
     group.dataplane.host_mut().had_turn(Some(TO_COME));
     let ask = question(1, VIEW + 1);
     refused(&mut group, &ask, XDP_PASS, "passed_fenced");

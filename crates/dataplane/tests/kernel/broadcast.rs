@@ -104,8 +104,8 @@ impl Net {
         .expect("broadcast can be attached");
         assert!([Hook::Tcx, Hook::Clsact].contains(&dataplane.attachment().tc));
         assert_eq!(dataplane.attachment().ingress, Hook::Off);
-        dataplane.set_group(GROUP);
-        dataplane.arm(View(VIEW), true, OpNumber(0));
+        dataplane.host_mut().set_group(GROUP.0);
+        dataplane.host_mut().arm(View(VIEW), true, OpNumber(0));
         let began = Instant::now();
         loop {
             dataplane.refresh_neighbours();

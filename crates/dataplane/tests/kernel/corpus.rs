@@ -70,7 +70,11 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
         runs: 0,
     };
     corpus.all_frames("before the first arm", VIEW, 0);
-    corpus.group.dataplane.arm(View(VIEW), false, OpNumber(0));
+    corpus
+        .group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW), false, OpNumber(0));
     corpus.all_frames("a backup with an empty log", VIEW, 0);
     corpus.all_frames("a backup with records in its ring", VIEW, corpus.last());
     corpus.group.drain();
@@ -79,33 +83,39 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
         corpus
             .group
             .dataplane
+            .host_mut()
             .claim(OpNumber(last), OpNumber(last + 3))
     );
-    assert!(!corpus.group.dataplane.before_sleep(true));
+    assert!(!corpus.group.dataplane.host_mut().before_sleep(true));
     corpus.all_frames("a backup that sleeps behind a gap", VIEW, last);
-    corpus.group.dataplane.after_sleep();
+    corpus.group.dataplane.host_mut().after_sleep();
     // The messages without a key are signed with the other key now.
     let other = Some(Key::UNKEYED.0);
     corpus.group.dataplane.host_mut().set_keys(KEY.0, other);
     let last = corpus.last();
     corpus.all_frames("a backup in a group with two keys", VIEW, last);
-    corpus.group.dataplane.fence();
+    corpus.group.dataplane.host_mut().fence();
     corpus.group.drain();
     let last = corpus.last();
     corpus.group.dataplane.host_mut().set_receipts(true);
     corpus
         .group
         .dataplane
+        .host_mut()
         .arm(View(VIEW), false, OpNumber(last));
     corpus.all_frames("a backup that gives receipts", VIEW, last);
 
-    corpus.group.dataplane.fence();
+    corpus.group.dataplane.host_mut().fence();
     corpus.group.drain();
     let last = corpus.last();
     corpus.all_frames("fenced", VIEW, last);
     corpus.group.dataplane.host_mut().set_receipts(false);
     let view = VIEW + 1;
-    corpus.group.dataplane.arm(View(view), true, OpNumber(last));
+    corpus
+        .group
+        .dataplane
+        .host_mut()
+        .arm(View(view), true, OpNumber(last));
     corpus.all_frames("a primary in a group with two keys", view, last);
     corpus.group.dataplane.host_mut().set_keys(KEY.0, None);
     corpus.all_frames("a primary that has proposed nothing", view, last);
@@ -115,15 +125,19 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     corpus.group.dataplane.host_mut().had_turn(Some(turn));
     corpus.all_frames("a primary with open slots", view, last);
     let mut acks = Vec::new();
-    corpus.group.dataplane.acks(OpNumber(last), &mut acks);
+    corpus
+        .group
+        .dataplane
+        .host_mut()
+        .acks(OpNumber(last), &mut acks);
     assert!(!acks.is_empty());
     corpus.open(last + 8);
     corpus.group.dataplane.host_mut().had_turn(Some(Time(1)));
-    assert!(!corpus.group.dataplane.before_sleep(false));
+    assert!(!corpus.group.dataplane.host_mut().before_sleep(false));
     corpus.all_frames("a primary that sleeps", view, last + 8);
-    corpus.group.dataplane.after_sleep();
+    corpus.group.dataplane.host_mut().after_sleep();
     corpus.group.drain();
-    corpus.group.dataplane.fence();
+    corpus.group.dataplane.host_mut().fence();
     corpus.group.drain();
     // The last replica has become a learner.
     let mut epoch = Epoch::first(0..REPLICAS);
@@ -133,7 +147,11 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     host.set_receipts(true);
     host.set_members(Members::of(&epoch, ReplicaId(ME)), peers(&addresses));
     let (view, last) = (view + 1, last + 8);
-    corpus.group.dataplane.arm(View(view), true, OpNumber(last));
+    corpus
+        .group
+        .dataplane
+        .host_mut()
+        .arm(View(view), true, OpNumber(last));
     corpus.all_frames("a primary of a learner, which counts receipts", view, last);
     corpus.group.drain();
     let mut image = corpus.group.dataplane.image();
@@ -167,7 +185,7 @@ impl Corpus {
     /// Opens slots for the eight ops after `last`.
     fn open(&mut self, last: u64) {
         for op in last + 1..=last + 8 {
-            self.group.dataplane.open_slot(OpNumber(op));
+            self.group.dataplane.host_mut().open_slot(OpNumber(op));
         }
     }
 

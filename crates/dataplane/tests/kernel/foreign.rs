@@ -151,6 +151,7 @@ fn prepares_of_every_size_up_to_one_mtu_go_the_fast_way() {
         assert!(
             group
                 .dataplane
+                .host_mut()
                 .claim(electrode_vr::OpNumber(op), electrode_vr::OpNumber(op + 1))
         );
         assert_eq!(group.receive(0, &prepare(VIEW, op + 2, &[1])).0, XDP_TX);

@@ -131,7 +131,10 @@ impl Group {
     /// Replica 1 of 3 in disk mode, armed as [`Group::backup`]: it stores and doesn't answer.
     pub(crate) fn backup_on_disk(net: Net) -> Group {
         let mut group = Group::with(net, 1, 3, INGRESS, false);
-        group.dataplane.arm(View(VIEW), false, OpNumber(0));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), false, OpNumber(0));
         group
     }
 
@@ -168,7 +171,7 @@ impl Group {
             other_key: None,
         };
         let mut dataplane = Dataplane::load_object(&options, built()).expect("the programs load");
-        dataplane.set_group(GROUP);
+        dataplane.host_mut().set_group(GROUP.0);
         Group {
             runner: dataplane.runner(),
             dataplane,
@@ -182,7 +185,10 @@ impl Group {
     /// Replica 1 of 3, armed as a backup of replica 0 in [`VIEW`], with an empty log.
     pub(crate) fn backup(net: Net) -> Group {
         let mut group = Group::new(net, 1, 3, INGRESS);
-        group.dataplane.arm(View(VIEW), false, OpNumber(0));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), false, OpNumber(0));
         group
     }
 
@@ -193,7 +199,10 @@ impl Group {
             ..INGRESS
         };
         let mut group = Group::new(net, 0, replicas, programs);
-        group.dataplane.arm(View(VIEW), true, OpNumber(0));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), true, OpNumber(0));
         group
     }
 
@@ -204,7 +213,10 @@ impl Group {
             ..INGRESS
         };
         let mut group = Group::with(net, 0, replicas, programs, false);
-        group.dataplane.arm(View(VIEW), true, OpNumber(0));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), true, OpNumber(0));
         group
     }
 

@@ -32,7 +32,7 @@ fn a_primary_answers_and_counts_by_either_key() {
         op: OpNumber(1),
         last_op: OpNumber(1),
     });
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     let verdict = |group: &Group, from: u8, key: &Key, message: &Message| {
         let message = encoded_with(from, GROUP, key, message);
         group.receive(from, &message).0
@@ -46,10 +46,10 @@ fn a_primary_answers_and_counts_by_either_key() {
     assert_eq!(verdict(&group, 1, &STRANGE, &ask), XDP_DROP);
     verdict(&group, 1, &STRANGE, &ack);
     let mut acks = Vec::new();
-    group.dataplane.acks(OpNumber(0), &mut acks);
+    group.dataplane.host_mut().acks(OpNumber(0), &mut acks);
     assert_eq!(acks, []);
     verdict(&group, 1, &OTHER, &ack);
-    group.dataplane.acks(OpNumber(0), &mut acks);
+    group.dataplane.host_mut().acks(OpNumber(0), &mut acks);
     assert_eq!(acks, [(OpNumber(1), 1 << 1)]);
     // Then the old key is given up.
     group.dataplane.host_mut().set_keys(OTHER.0, None);

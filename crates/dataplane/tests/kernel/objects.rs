@@ -40,12 +40,15 @@ fn every_program_loads() {
         assert!(group.runner.run("no such program", &frame).is_err());
         if xdp && !programs.prepare {
             // Without `prepare`, a Prepare is passed to user space.
-            group.dataplane.arm(View(VIEW), false, OpNumber(0));
+            group
+                .dataplane
+                .host_mut()
+                .arm(View(VIEW), false, OpNumber(0));
             group.moved();
             let frame = V4.frame(0, 1, &prepare(VIEW, 1, &[3])).bytes();
             assert_eq!(group.run(&frame), (XDP_PASS, frame));
             group.counted(&[("dispatch", "prepare", 1)]);
-            assert_eq!(group.dataplane.fence(), OpNumber(0));
+            assert_eq!(group.dataplane.host_mut().fence(), OpNumber(0));
         }
     }
 }

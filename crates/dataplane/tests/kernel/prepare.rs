@@ -38,7 +38,7 @@ fn stores_and_answers() {
             ]);
         }
         assert_eq!(group.drain(), expected);
-        assert_eq!(group.dataplane.fence(), OpNumber(op));
+        assert_eq!(group.dataplane.host_mut().fence(), OpNumber(op));
         assert!(group.drain().is_empty());
     }
 }
@@ -67,7 +67,7 @@ fn in_disk_mode_prepares_are_stored_and_passed_and_never_answered() {
             "a duplicate changes nothing"
         );
         assert_eq!(group.drain(), [message]);
-        assert_eq!(group.dataplane.fence(), OpNumber(2));
+        assert_eq!(group.dataplane.host_mut().fence(), OpNumber(2));
     }
 }
 
@@ -136,7 +136,7 @@ fn gap_is_passed_intact() {
         }
         // User space takes the records of the ring, and appends the missing op itself.
         assert_eq!(group.drain().len(), 1);
-        assert!(group.dataplane.claim(OpNumber(1), OpNumber(3)));
+        assert!(group.dataplane.host_mut().claim(OpNumber(1), OpNumber(3)));
         assert_eq!(group.receive(0, &prepare(VIEW, 4, &[3])).0, XDP_TX);
         assert_eq!(group.tail(), (1, 4));
     }
@@ -170,11 +170,14 @@ fn older_view_is_dropped_but_one_per_interval_passes() {
     for net in [V4, V6] {
         let mut group = Group::backup(net);
         assert_eq!(group.receive(0, &prepare(VIEW, 1, &[3])).0, XDP_TX);
-        assert_eq!(group.dataplane.fence(), OpNumber(1));
+        assert_eq!(group.dataplane.host_mut().fence(), OpNumber(1));
         assert_eq!(group.drain().len(), 1);
         // Three views later replica 0 is the primary again, but its old messages are still of an
         // old view.
-        group.dataplane.arm(View(VIEW + 3), false, OpNumber(1));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW + 3), false, OpNumber(1));
         group.moved();
         // On a busy machine these four frames may take longer than one interval; then they are sent
         // again.
@@ -304,9 +307,12 @@ fn fenced_never_stores_nor_answers() {
         let view_0 = net.frame(0, 1, &prepare(0, 1, &[3])).bytes();
         group.refuses(&view_0, XDP_PASS, ("prepare", "passed_fenced"));
 
-        group.dataplane.arm(View(VIEW), false, OpNumber(0));
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), false, OpNumber(0));
         assert_eq!(group.run(&frame(1)).0, XDP_TX);
-        assert_eq!(group.dataplane.fence(), OpNumber(1));
+        assert_eq!(group.dataplane.host_mut().fence(), OpNumber(1));
         group.moved();
         for op in [1, 2, 3] {
             group.refuses(&frame(op), XDP_PASS, ("prepare", "passed_fenced"));
@@ -323,7 +329,10 @@ fn not_acked_when_role_is_primary() {
         return;
     }
     let mut group = Group::new(V4, 0, 3, INGRESS);
-    group.dataplane.arm(View(VIEW), true, OpNumber(0));
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW), true, OpNumber(0));
     for (sender, first) in [(0, 1), (1, 1), (2, 1), (0, 2)] {
         let mut message = prepare(VIEW, first, &[3]);
         message[6] = sender;
@@ -341,16 +350,22 @@ fn generations_wrap() {
     }
     let mut group = Group::backup(V4);
     for _ in 0..(1 << 15) - 1 {
-        group.dataplane.fence();
-        group.dataplane.arm(View(VIEW), false, OpNumber(0));
+        group.dataplane.host_mut().fence();
+        group
+            .dataplane
+            .host_mut()
+            .arm(View(VIEW), false, OpNumber(0));
     }
     assert_eq!(group.tail(), (0xffff, 0));
     assert_eq!(group.receive(0, &prepare(VIEW, 1, &[3])).0, XDP_TX);
     assert_eq!(group.drain().len(), 1);
-    assert_eq!(group.dataplane.fence(), OpNumber(1));
+    assert_eq!(group.dataplane.host_mut().fence(), OpNumber(1));
     assert_eq!(group.tail(), (0, 1));
     assert_eq!(group.receive(0, &prepare(VIEW, 2, &[3])).0, XDP_PASS);
-    group.dataplane.arm(View(VIEW), false, OpNumber(1));
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW), false, OpNumber(1));
     assert_eq!(group.receive(0, &prepare(VIEW, 2, &[3])).0, XDP_TX);
     assert_eq!(group.tail(), (1, 2));
     assert_eq!(group.drain().len(), 1);
@@ -370,27 +385,27 @@ fn a_stored_prepare_wakes_whom_it_should() {
         assert_eq!(group.receive(0, &prepare(VIEW, op, &[bytes])).0, XDP_TX);
     };
     let sleeper = Sleeper::new(group.dataplane.ring());
-    assert!(!group.dataplane.before_sleep(false));
+    assert!(!group.dataplane.host_mut().before_sleep(false));
     store(&group, 10);
     assert!(!sleeper.woken(), "a stored Prepare wakes nobody");
     assert!(group.dataplane.ring_has_record());
-    group.dataplane.after_sleep();
+    group.dataplane.host_mut().after_sleep();
     assert!(
-        group.dataplane.before_sleep(true),
+        group.dataplane.host_mut().before_sleep(true),
         "it would be slept through"
     );
     group.drain();
-    assert!(!group.dataplane.before_sleep(true));
+    assert!(!group.dataplane.host_mut().before_sleep(true));
     store(&group, 10);
     assert!(sleeper.woken(), "user space asked to be woken by the next");
-    group.dataplane.after_sleep();
+    group.dataplane.host_mut().after_sleep();
     group.drain();
 
     // User space hasn't asked to be woken: a quarter of the ring may be unread before it is. Later
     // records don't wake it again. That wouldn't help a process that gets no processor, and the
     // sender would pay for it.
     for length in [1300, 10] {
-        assert!(!group.dataplane.before_sleep(false));
+        assert!(!group.dataplane.host_mut().before_sleep(false));
         let record = 16 + 8 + if length > 256 { 1472 } else { 256 };
         let mut records = 0;
         while !sleeper.woken() {
@@ -404,7 +419,7 @@ fn a_stored_prepare_wakes_whom_it_should() {
             store(&group, length);
             assert!(!sleeper.woken(), "one wake-up is enough");
         }
-        group.dataplane.after_sleep();
+        group.dataplane.host_mut().after_sleep();
         group.drain();
     }
 }

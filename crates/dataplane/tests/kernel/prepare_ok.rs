@@ -14,7 +14,7 @@ use crate::waking::Sleeper;
 /// The acks in the open slots above `commit` that user space hasn't seen yet.
 fn acks(group: &mut Group, commit: u64) -> Vec<(u64, u16)> {
     let mut out = Vec::new();
-    group.dataplane.acks(OpNumber(commit), &mut out);
+    group.dataplane.host_mut().acks(OpNumber(commit), &mut out);
     out.into_iter().map(|(op, acks)| (op.0, acks)).collect()
 }
 
@@ -38,7 +38,7 @@ fn counts_distinct_backups_once() {
     }
     for net in [V4, V6_TAGGED] {
         let mut group = Group::primary(net, 5);
-        group.dataplane.open_slot(OpNumber(1));
+        group.dataplane.host_mut().open_slot(OpNumber(1));
         assert_eq!(acks(&mut group, 0), []);
         ack(&mut group, 3, 1, XDP_DROP, "counted");
         for _ in 0..3 {
@@ -57,7 +57,7 @@ fn one_of_three_needs_one_other() {
         return;
     }
     let mut group = Group::primary(V4, 3);
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     ack(&mut group, 2, 1, XDP_DROP, "completed");
     assert_eq!(acks(&mut group, 0), [(1, 0b100)]);
 }
@@ -68,7 +68,7 @@ fn surplus_is_dropped_but_user_space_may_still_see_it() {
         return;
     }
     let mut group = Group::primary(V6, 5);
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     ack(&mut group, 1, 1, XDP_DROP, "counted");
     ack(&mut group, 2, 1, XDP_DROP, "completed");
     ack(&mut group, 3, 1, XDP_DROP, "surplus");
@@ -85,7 +85,7 @@ fn acks_of_a_whole_window_are_told_apart() {
     }
     let mut group = Group::primary(V4, 5);
     for op in 1..=1024 {
-        group.dataplane.open_slot(OpNumber(op));
+        group.dataplane.host_mut().open_slot(OpNumber(op));
     }
     for op in (1..=1024).rev() {
         let sender = 1 + (op % 4) as u8;
@@ -108,27 +108,30 @@ fn the_completing_ack_wakes_only_a_sleeper() {
     let mut group = Group::primary(V4, 5);
     let sleeper = Sleeper::new(group.dataplane.ring());
     let image = group.dataplane.image();
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     ack(&mut group, 1, 1, XDP_DROP, "counted");
     ack(&mut group, 2, 1, XDP_DROP, "completed");
     assert!(!sleeper.woken(), "user space is awake");
     assert_eq!(group.dataplane.image().ring, image.ring);
     // User space finds the quorum when it is about to sleep.
-    assert!(group.dataplane.before_sleep(false));
-    group.dataplane.after_sleep();
+    assert!(group.dataplane.host_mut().before_sleep(false));
+    group.dataplane.host_mut().after_sleep();
     assert_eq!(acks(&mut group, 0), [(1, 0b110)]);
-    assert!(!group.dataplane.before_sleep(false), "it has been told");
-    group.dataplane.after_sleep();
+    assert!(
+        !group.dataplane.host_mut().before_sleep(false),
+        "it has been told"
+    );
+    group.dataplane.host_mut().after_sleep();
 
-    group.dataplane.open_slot(OpNumber(2));
-    assert!(!group.dataplane.before_sleep(false));
+    group.dataplane.host_mut().open_slot(OpNumber(2));
+    assert!(!group.dataplane.host_mut().before_sleep(false));
     ack(&mut group, 1, 2, XDP_DROP, "counted");
     assert!(!sleeper.woken(), "no quorum yet");
     ack(&mut group, 4, 2, XDP_DROP, "completed_noticed");
     assert!(sleeper.woken());
     ack(&mut group, 3, 2, XDP_DROP, "surplus");
     assert!(!sleeper.woken(), "once is enough");
-    group.dataplane.after_sleep();
+    group.dataplane.host_mut().after_sleep();
     assert!(group.dataplane.ring_has_record());
     assert!(group.drain().is_empty(), "a notice is no Prepare");
     assert!(!group.dataplane.ring_has_record());
@@ -145,19 +148,22 @@ fn on_disk_the_ack_that_makes_the_own_copy_superfluous_wakes_too() {
     }
     let mut group = Group::primary_on_disk(V4, 5);
     let sleeper = Sleeper::new(group.dataplane.ring());
-    group.dataplane.open_slot(OpNumber(1));
-    assert!(!group.dataplane.before_sleep(false));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
+    assert!(!group.dataplane.host_mut().before_sleep(false));
     ack(&mut group, 1, 1, XDP_DROP, "counted");
     ack(&mut group, 2, 1, XDP_DROP, "completed_noticed");
     assert!(sleeper.woken(), "with the own copy it is decided");
-    group.dataplane.after_sleep();
+    group.dataplane.host_mut().after_sleep();
     assert!(group.drain().is_empty());
     assert_eq!(acks(&mut group, 0), [(1, 0b110)]);
 
-    assert!(!group.dataplane.before_sleep(false), "it isn't durable yet");
+    assert!(
+        !group.dataplane.host_mut().before_sleep(false),
+        "it isn't durable yet"
+    );
     ack(&mut group, 3, 1, XDP_DROP, "completed_noticed");
     assert!(sleeper.woken(), "whatever the own disk does");
-    group.dataplane.after_sleep();
+    group.dataplane.host_mut().after_sleep();
     assert!(group.drain().is_empty());
     ack(&mut group, 4, 1, XDP_DROP, "surplus");
     assert!(!sleeper.woken());
@@ -172,11 +178,11 @@ fn a_full_ring_passes_the_completing_ack() {
         return;
     }
     let mut group = Group::primary(V4, 3);
-    assert!(!group.dataplane.before_sleep(false));
+    assert!(!group.dataplane.host_mut().before_sleep(false));
     let mut op = 0;
     loop {
         op += 1;
-        group.dataplane.open_slot(OpNumber(op));
+        group.dataplane.host_mut().open_slot(OpNumber(op));
         let frame = V4.frame(1, 0, &prepare_ok(1, VIEW, op, op)).bytes();
         let (verdict, after) = group.run(&frame);
         assert_eq!(acks(&mut group, op - 1), [(op, 0b10)], "passed or not");
@@ -193,7 +199,7 @@ fn a_full_ring_passes_the_completing_ack() {
         ("prepare_ok", "passed_ring_full", 1),
     ]);
     assert!(group.drain().is_empty());
-    group.dataplane.open_slot(OpNumber(op + 1));
+    group.dataplane.host_mut().open_slot(OpNumber(op + 1));
     ack(&mut group, 2, op + 1, XDP_DROP, "completed_noticed");
 }
 
@@ -207,20 +213,20 @@ fn a_resent_op_is_counted_again() {
     let mut group = Group::primary(V4, 5);
     let sleeper = Sleeper::new(group.dataplane.ring());
     for _ in 0..3 {
-        group.dataplane.open_slot(OpNumber(1));
+        group.dataplane.host_mut().open_slot(OpNumber(1));
         assert_eq!(acks(&mut group, 0), []);
-        assert!(!group.dataplane.before_sleep(false));
+        assert!(!group.dataplane.host_mut().before_sleep(false));
         ack(&mut group, 1, 1, XDP_DROP, "counted");
         ack(&mut group, 2, 1, XDP_DROP, "completed_noticed");
         assert!(sleeper.woken());
-        group.dataplane.after_sleep();
+        group.dataplane.host_mut().after_sleep();
         group.drain();
         // User space doesn't look at the slots, as if the notice had been lost.
     }
     assert_eq!(acks(&mut group, 0), [(1, 0b110)]);
     // These acks were reported before the op is sent again. A new ack is reported again, also from
     // the same backup.
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     ack(&mut group, 1, 1, XDP_DROP, "counted");
     assert_eq!(acks(&mut group, 0), [(1, 0b10)]);
 }
@@ -232,7 +238,7 @@ fn an_op_without_an_open_slot_is_passed() {
     }
     let mut group = Group::primary(V4, 3);
     let slots = |group: &Group| group.dataplane.image().slots;
-    group.dataplane.open_slot(OpNumber(2000));
+    group.dataplane.host_mut().open_slot(OpNumber(2000));
     let opened = slots(&group);
     assert_eq!(opened.iter().filter(|word| **word != 0).count(), 1);
     // Ops whose slots were never opened, and the op whose slot op 2000 has taken.
@@ -257,7 +263,7 @@ fn ops_that_share_their_low_bits_are_told_apart() {
     }
     let far = 1 << 32;
     let mut group = Group::primary(V4, 3);
-    group.dataplane.open_slot(OpNumber(far + 5));
+    group.dataplane.host_mut().open_slot(OpNumber(far + 5));
     for (op, newest) in [(5, 5), (5, far + 5)] {
         let frame = V4.frame(1, 0, &prepare_ok(1, VIEW, op, newest)).bytes();
         assert_eq!(group.run(&frame), (XDP_PASS, frame));
@@ -282,9 +288,9 @@ fn acks_of_another_generation_do_not_count() {
         return;
     }
     let mut group = Group::primary(V4, 3);
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     ack(&mut group, 1, 1, XDP_DROP, "completed");
-    assert_eq!(group.dataplane.fence(), OpNumber(1));
+    assert_eq!(group.dataplane.host_mut().fence(), OpNumber(1));
     // While fenced, acks are passed to user space, and the slot's old acks aren't reported.
     let fenced = V4.frame(2, 0, &prepare_ok(2, VIEW, 1, 1)).bytes();
     group.refuses(&fenced, XDP_PASS, ("prepare_ok", "passed_fenced"));
@@ -292,7 +298,10 @@ fn acks_of_another_generation_do_not_count() {
 
     // Three views later this replica is primary again, with the same log. It hasn't sent op 1 again
     // yet.
-    group.dataplane.arm(View(VIEW + 3), true, OpNumber(1));
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW + 3), true, OpNumber(1));
     group.refuses(&fenced, XDP_DROP, ("prepare_ok", "dropped_older_view"));
     let frame = V4.frame(2, 0, &prepare_ok(2, VIEW + 3, 1, 1)).bytes();
     assert_eq!(group.run(&frame).0, XDP_PASS);
@@ -301,7 +310,7 @@ fn acks_of_another_generation_do_not_count() {
         ("prepare_ok", "passed_no_slot", 1),
     ]);
     assert!(group.dataplane.image().slots.iter().all(|word| *word == 0));
-    group.dataplane.open_slot(OpNumber(1));
+    group.dataplane.host_mut().open_slot(OpNumber(1));
     assert_eq!(acks(&mut group, 0), []);
     assert_eq!(group.run(&frame).0, XDP_DROP);
     assert_eq!(acks(&mut group, 0), [(1, 0b100)]);
@@ -315,7 +324,7 @@ fn what_must_not_be_believed_changes_nothing() {
     }
     for net in [V4, V6] {
         let mut group = Group::primary(net, 5);
-        group.dataplane.open_slot(OpNumber(7));
+        group.dataplane.host_mut().open_slot(OpNumber(7));
         let right = prepare_ok(1, VIEW, 7, 7);
         let frame = |from, message: &[u8]| net.frame(from, 0, message).bytes();
 
@@ -390,7 +399,7 @@ fn any_single_bit_flip_of_an_ack_counts_for_nothing() {
     for net in [V4, V6] {
         let mut group = Group::primary(net, 5);
         for op in 1..=8 {
-            group.dataplane.open_slot(OpNumber(op));
+            group.dataplane.host_mut().open_slot(OpNumber(op));
         }
         let before = group.dataplane.image();
         let right = prepare_ok(2, VIEW, 5, 8);
@@ -425,11 +434,11 @@ fn acks_are_life_signs_and_progress() {
     }
     let mut group = Group::primary(V4, 5);
     for op in 1..=9 {
-        group.dataplane.open_slot(OpNumber(op));
+        group.dataplane.host_mut().open_slot(OpNumber(op));
     }
     let heard = |group: &mut Group| {
         let mut out = Vec::new();
-        group.dataplane.heard(&mut out);
+        group.dataplane.host_mut().heard(&mut out);
         out
     };
     let say = |group: &Group, sign, sender, op, last_op| {
@@ -481,9 +490,12 @@ fn acks_are_life_signs_and_progress() {
     );
 
     // A new generation starts without the old one's life signs.
-    group.dataplane.fence();
-    group.dataplane.arm(View(VIEW + 5), true, OpNumber(9));
-    group.dataplane.open_slot(OpNumber(3));
+    group.dataplane.host_mut().fence();
+    group
+        .dataplane
+        .host_mut()
+        .arm(View(VIEW + 5), true, OpNumber(9));
+    group.dataplane.host_mut().open_slot(OpNumber(3));
     assert_eq!(heard(&mut group), []);
     let frame = V4.frame(3, 0, &prepare_ok(3, VIEW + 5, 3, 3));
     assert_eq!(group.run(&frame.bytes()).0, XDP_DROP);
@@ -504,7 +516,7 @@ fn op_0_is_a_life_sign_and_no_ack() {
         let answer = prepare_ok_to(LifeSign(op + 1), 1, VIEW, 0, 0);
         let frame = V4.frame(1, 0, &answer).bytes();
         if op > 0 {
-            group.dataplane.open_slot(OpNumber(op));
+            group.dataplane.host_mut().open_slot(OpNumber(op));
         }
         let slots = group.dataplane.image().slots;
         assert_eq!(group.run(&frame), (XDP_PASS, frame.clone()));
@@ -515,7 +527,7 @@ fn op_0_is_a_life_sign_and_no_ack() {
         assert_eq!(group.dataplane.image().slots, slots);
         assert_eq!(acks(&mut group, 0), []);
         let mut heard = Vec::new();
-        group.dataplane.heard(&mut heard);
+        group.dataplane.host_mut().heard(&mut heard);
         let heard: Vec<(ReplicaId, OpNumber)> =
             heard.iter().map(|heard| (heard.from, heard.op)).collect();
         assert_eq!(

@@ -130,11 +130,13 @@ impl Primary {
         let addresses = [0, 1, 2].map(|of| self.group.net.address(of));
         let dataplane = &mut self.group.dataplane;
         dataplane.host_mut().recall();
-        dataplane.fence();
+        dataplane.host_mut().fence();
         dataplane
             .host_mut()
             .set_members(Members::new(3, ReplicaId(0)), peers(&addresses));
-        dataplane.arm(View(VIEW), true, OpNumber(self.last));
+        dataplane
+            .host_mut()
+            .arm(View(VIEW), true, OpNumber(self.last));
         let (peer, mut image) = (Peer::from(addresses[1]), dataplane.image());
         let mac = u64::from_le_bytes([0x02, 0xaa, 0xbb, 0xcc, 0xdd, 1, 0, 0]) | TARGET_RESOLVED;
         let port = u64::from(peer.port) | u64::from(peer.family) << 32;

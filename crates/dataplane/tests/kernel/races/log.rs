@@ -188,6 +188,7 @@ impl Backup {
         let last = self.log.len() as u64;
         group
             .dataplane
+            .host_mut()
             .arm(View(self.view), self.view % 3 == 1, OpNumber(last));
         network.last.store(last, SeqCst);
         network.view.store(self.view, SeqCst);
@@ -198,6 +199,7 @@ impl Backup {
         let after = self.log.len() as u64;
         let claimed = group
             .dataplane
+            .host_mut()
             .claim(OpNumber(after), OpNumber(after + ops));
         self.claims[usize::from(!claimed)] += 1;
         if claimed {
@@ -242,7 +244,7 @@ impl Backup {
     /// R2: the fence returns exactly the last op that the kernel accepted. Its records come out of
     /// the ring in bounded time, and none after them.
     fn fence(&mut self, group: &mut Group, stored: &mut Vec<u8>, backup: bool) {
-        let OpNumber(accepted) = group.dataplane.fence();
+        let OpNumber(accepted) = group.dataplane.host_mut().fence();
         let began = Instant::now();
         while (self.log.len() as u64) < accepted {
             if !self.take(group, stored) {

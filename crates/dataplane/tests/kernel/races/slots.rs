@@ -61,12 +61,15 @@ fn two_cpus_race_for_slots_that_ops_share() {
             // Each view has the same ops again.
             view += 5;
             network.view.store(view, SeqCst);
-            group.dataplane.arm(View(view), true, OpNumber(0));
+            group
+                .dataplane
+                .host_mut()
+                .arm(View(view), true, OpNumber(0));
             for round in 0..2 + dice.below(20) {
                 rounds += 1;
                 let commit = 1024 * round;
                 for op in 1..=3 {
-                    group.dataplane.open_slot(OpNumber(commit + op));
+                    group.dataplane.host_mut().open_slot(OpNumber(commit + op));
                 }
                 network.last.store(commit + 3, SeqCst);
                 let mut open: HashSet<u64> = [1, 2, 3].map(|op| commit + op).into();
@@ -77,7 +80,7 @@ fn two_cpus_race_for_slots_that_ops_share() {
                         || network.over.load(SeqCst)
                         || began.elapsed() >= DEADLINE;
                     acks.clear();
-                    group.dataplane.acks(OpNumber(commit), &mut acks);
+                    group.dataplane.host_mut().acks(OpNumber(commit), &mut acks);
                     for &(op, bits) in &acks {
                         let entitled = lock(&sent).get(&(view, op.0)).copied().unwrap_or(0);
                         assert_eq!(
@@ -99,15 +102,19 @@ fn two_cpus_race_for_slots_that_ops_share() {
                         // The op is sent again, and its acks are counted again.
                         group
                             .dataplane
+                            .host_mut()
                             .open_slot(OpNumber(commit + 1 + dice.below(3)));
                     }
                 }
                 // All three are decided or given up, so their slots may be opened for the next
                 // round.
                 acks.clear();
-                group.dataplane.acks(OpNumber(commit + 3), &mut acks);
+                group
+                    .dataplane
+                    .host_mut()
+                    .acks(OpNumber(commit + 3), &mut acks);
             }
-            group.dataplane.fence();
+            group.dataplane.host_mut().fence();
             group.drain();
         }
     });
