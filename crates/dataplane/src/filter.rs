@@ -174,7 +174,7 @@ mod tests {
         let program = builder::classifier("test", |f| f.ret(verdict)).unwrap();
         let elf = Object::new("GPL").program(program).to_elf().unwrap();
         let mut ebpf = Ebpf::load(&elf).unwrap();
-        let program = attach::classifier(&mut ebpf, "test").unwrap();
+        let program: &mut SchedClassifier = attach::program_of(&mut ebpf, "test").unwrap();
         program.load().unwrap();
         ebpf
     }
@@ -190,7 +190,7 @@ mod tests {
     /// Leaves a filter that accepts every packet.
     fn accept(priority: u16, handle: u32) {
         let mut ebpf = with_verdict(TC_ACT_OK);
-        let program = attach::classifier(&mut ebpf, "test").unwrap();
+        let program: &mut SchedClassifier = attach::program_of(&mut ebpf, "test").unwrap();
         let options = TcAttachOptions::Netlink(NlOptions {
             priority,
             handle: handle.into(),

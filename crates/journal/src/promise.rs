@@ -328,6 +328,8 @@ fn read_slot(bytes: &[u8], at: u64) -> Option<(Slot, Option<Arc<Epoch>>)> {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use electrode_vr::OpNumber;
 
     use super::*;

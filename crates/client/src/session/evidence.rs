@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn refused_fragments_never_undo_a_reply() {
         for is_answered in [false, true] {
-            let mut evidence = Evidence::new();
+            let mut evidence = Evidence::default();
             evidence.sent(ReplicaId(0));
             if is_answered {
                 evidence.heard(None);
