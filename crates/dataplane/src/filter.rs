@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use aya::maps::{MapData, ProgramArray};
 use aya::programs::links::Link as _;
 use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
-use aya::programs::{ProgramFd, TcAttachType};
+use aya::programs::{ProgramFd, SchedClassifier, TcAttachType};
 use bpf_asm::builder::{self, ProgArray, TC_ACT_UNSPEC};
 use bpf_asm::object::Object;
 use electrode_vr::SplitMix64;
@@ -127,7 +127,7 @@ impl Filter {
                 let _ = left.detach();
             }
         }
-        let filter = attach::classifier(&mut ebpf, NAME)?;
+        let filter: &mut SchedClassifier = attach::program_of(&mut ebpf, NAME)?;
         let mut attach_at = |priority| {
             let options = NlOptions {
                 priority,
@@ -174,7 +174,7 @@ mod tests {
         let program = builder::classifier("test", |f| f.ret(verdict)).unwrap();
         let elf = Object::new("GPL").program(program).to_elf().unwrap();
         let mut ebpf = Ebpf::load(&elf).unwrap();
-        let program = attach::classifier(&mut ebpf, "test").unwrap();
+        let program: &mut SchedClassifier = attach::program_of(&mut ebpf, "test").unwrap();
         program.load().unwrap();
         ebpf
     }
@@ -190,7 +190,7 @@ mod tests {
     /// Leaves a filter that accepts every packet.
     fn accept(priority: u16, handle: u32) {
         let mut ebpf = with_verdict(TC_ACT_OK);
-        let program = attach::classifier(&mut ebpf, "test").unwrap();
+        let program: &mut SchedClassifier = attach::program_of(&mut ebpf, "test").unwrap();
         let options = TcAttachOptions::Netlink(NlOptions {
             priority,
             handle: handle.into(),
