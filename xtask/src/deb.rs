@@ -128,7 +128,7 @@ pub(crate) fn run(arguments: &Deb) -> Result<()> {
     Ok(())
 }
 
-/// Writes the package for this binary into a folder. Returns its path.
+/// Writes the package for this binary into a folder, with a compressor of dpkg-deb. Returns its path.
 pub(crate) fn package(
     binary: &Path,
     folder: &Path,
