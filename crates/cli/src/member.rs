@@ -236,11 +236,11 @@ impl Place {
 
     /// Its address, if these members can reach that. A hosts file often gives loopback for its machine's own name.
     fn beside(&self, epoch: &Epoch) -> anyhow::Result<SocketAddr> {
-        let members = Config::parse(&as_config(epoch), "the group's members")?.resolve()?;
-        let is_remote = |address: &SocketAddr| address.port() != 0 && !address.ip().is_loopback();
+        let mut members = (epoch.members.iter()).filter_map(|member| member.address.parse().ok());
+        let is_remote = |address: SocketAddr| address.port() != 0 && !address.ip().is_loopback();
         if let Some(name) = &self.name
-            && !is_remote(&self.address)
-            && members.iter().any(is_remote)
+            && !is_remote(self.address)
+            && members.any(is_remote)
         {
             bail!(
                 "{name} gives {} on this machine, which the other members can't reach: give the new machine's IP address, \

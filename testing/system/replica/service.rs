@@ -150,7 +150,9 @@ fn an_idle_replica_is_small_has_two_threads_and_sleeps() {
         let line = status.lines().find(|line| line.starts_with(name)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
-    assert!(field("VmRSS:") < 20 << 10, "{} KiB", field("VmRSS:"));
+    // The resident part of the test binary depends on the page cache.
+    let own = field("RssAnon:") + field("RssShmem:");
+    assert!(own < 8 << 10, "{own} KiB");
     // Two of them belong to the test framework that the child is wrapped in. One checks the state directory.
     wait_until("no other thread", || field("Threads:") <= 3);
     let before = group.expect_status(0);
