@@ -53,7 +53,7 @@ pub(crate) struct Gate {}
 
 pub(crate) fn test(arguments: &Test) -> Result<()> {
     let mut report = Report::open()?;
-    let suites = |build| {
+    let suites = |build: &dyn Fn() -> Result<Suites>| {
         let mut suites = prepare(Needed::Tests, build)?;
         if let Some(setup) = arguments.setup {
             suites = suites.map(|suite| suite.under(setup))?;
@@ -71,7 +71,7 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
             bail!("--all includes the set-ups: give no --setup with it")
         }
         (Some(filter), false) => {
-            let suites = suites(Suites::build_all)?;
+            let suites = suites(&|| Suites::build_all(&[]))?;
             let chosen = |test: &str| test.contains(filter) && tiers::of(test) != Tier::Child;
             let mut tests = suites.all()?.flat_map(Suite::qualified_tests);
             if !tests.any(|test| chosen(&test)) {
@@ -80,11 +80,11 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
             run(Schedule::of(&suites, &chosen), &mut report)?;
         }
         (None, false) => {
-            let suites = suites(Suites::build_system)?;
+            let suites = suites(&|| Suites::build_system(tiers::DEFERRED))?;
             run(Schedule::of(&suites, &tiers::is_default), &mut report)?;
         }
         (None, true) => {
-            let suites = prepare(Needed::Gate, Suites::build_all)?;
+            let suites = prepare(Needed::Gate, &|| Suites::build_all(&[]))?;
             let everything = Schedule {
                 size: Size::Long,
                 ..Schedule::of(&suites, &|_| true)
@@ -109,8 +109,8 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
 
 pub(crate) fn gate() -> Result<()> {
     let mut report = Report::open()?;
-    let suites = prepare(Needed::Gate, Suites::build_all)?;
-    let chosen = |test: &str| tiers::of(test) == Tier::Gate;
+    let suites = prepare(Needed::Gate, &|| Suites::build_system(&[]))?;
+    let chosen = |test: &str| matches!(tiers::of(test), Tier::Gate | Tier::Deferred);
     let schedule = Schedule {
         size: Size::Full,
         ..Schedule::of(&suites, &chosen)
@@ -120,7 +120,7 @@ pub(crate) fn gate() -> Result<()> {
 }
 
 /// Installs the tools and builds test binaries.
-fn prepare(needed: Needed, build: fn() -> Result<Suites>) -> Result<Suites> {
+fn prepare(needed: Needed, build: &dyn Fn() -> Result<Suites>) -> Result<Suites> {
     Part::new("tools").run(|| tools::provide(needed))?;
     Part::new("build").run(build)
 }

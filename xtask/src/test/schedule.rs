@@ -65,6 +65,7 @@ impl<'s> Schedule<'s> {
             compute(report)
         };
         let background = |report: &mut Report| {
+            self.suites.others()?;
             (self.background)(report)?;
             compute(report)
         };
@@ -78,10 +79,15 @@ impl<'s> Schedule<'s> {
             tiers::lane(&name) == lane && tiers::of(&name) != Tier::Child && (self.chosen)(&name)
         };
         let tests = suite.tests.iter().map(String::as_str);
-        let tests: Vec<_> = tests.filter(is_due).collect();
-        // Without a name, a binary would run all its tests.
-        if !tests.is_empty() {
-            report.suite(&suite.title(), &suite.run(&tests, self.size, lane)?);
+        let is_small = |test: &&str| {
+            self.size == Size::Full && tiers::of(&suite.qualified(test)) == Tier::Deferred
+        };
+        let (small, others): (Vec<_>, _) = tests.filter(is_due).partition(is_small);
+        for (tests, size) in [(small, Size::Tenth), (others, self.size)] {
+            // Without a name, a binary would run all its tests.
+            if !tests.is_empty() {
+                report.suite(&suite.title(), &suite.run(&tests, size, lane)?);
+            }
         }
         Ok(())
     }

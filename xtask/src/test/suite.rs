@@ -44,38 +44,40 @@ pub(super) struct Suites {
     /// The system tests. They take longest, so they start before the others are built.
     pub(super) system: Suite,
     others: OnceLock<Result<Vec<Suite>>>,
+    /// The packages whose tests are left out, by their folders.
+    excluded: &'static [&'static str],
 }
 
 impl Suites {
     /// Builds the system tests, and leaves the others to the first call of [`Suites::others`].
-    pub(super) fn build_system() -> Result<Suites> {
-        let system = Suite::build("--test=system")?.pop();
+    pub(super) fn build_system(excluded: &'static [&'static str]) -> Result<Suites> {
+        let system = Suite::build("--test=system", excluded)?.pop();
         Ok(Suites {
             system: system.context("cargo built no system tests")?,
             others: OnceLock::new(),
+            excluded,
         })
     }
 
     /// Builds all of them in one call of cargo, which keeps more CPUs busy than two.
-    pub(super) fn build_all() -> Result<Suites> {
-        let mut others = Suite::build("--tests")?;
-        tiers::check(
-            &others
-                .iter()
-                .flat_map(Suite::qualified_tests)
-                .collect::<Vec<_>>(),
-        )?;
+    pub(super) fn build_all(excluded: &'static [&'static str]) -> Result<Suites> {
+        let mut others = Suite::build("--tests", excluded)?;
+        if excluded.is_empty() {
+            let tests = others.iter().flat_map(Suite::qualified_tests);
+            tiers::check(&tests.collect::<Vec<_>>())?;
+        }
         others.sort_by_key(|suite| tiers::order(&suite.name));
         let system = others.iter().position(|suite| suite.name == "cli/system");
         Ok(Suites {
             system: others.remove(system.context("cargo built no system tests")?),
             others: Ok(others).into(),
+            excluded,
         })
     }
 
     /// The suites other than the system tests, fastest first.
     pub(super) fn others(&self) -> Result<&[Suite]> {
-        let build = || Ok(Suites::build_all()?.others()?.to_vec());
+        let build = || Ok(Suites::build_all(self.excluded)?.others()?.to_vec());
         let built = self.others.get_or_init(build).as_deref();
         built.map_err(|error| anyhow!("{error:#}"))
     }
@@ -89,6 +91,7 @@ impl Suites {
         Ok(Suites {
             system: change(&self.system),
             others: Ok(self.others()?.iter().map(change).collect()).into(),
+            excluded: self.excluded,
         })
     }
 }
@@ -124,10 +127,11 @@ pub(super) struct Outcome {
 
 impl Suite {
     /// Builds the test binaries that this argument of cargo selects.
-    fn build(selection: &str) -> Result<Vec<Suite>> {
+    fn build(selection: &str, excluded: &[&str]) -> Result<Vec<Suite>> {
         let mut command = cargo();
         // With `--workspace`, every selection has the same features, so no crate is compiled twice.
         command.args(["build", "--workspace", selection]);
+        command.args((excluded.iter()).map(|folder| format!("--exclude=electrode-{folder}")));
         compiler::wrap(&mut command)?;
         let built = executables(command.args(PROGRAMS).args(FEATURES))?;
         let tests = built.into_iter().filter(|built| built.is_test);
@@ -204,7 +208,7 @@ impl Suite {
         };
         let directory = target()?
             .join(logs)
-            .join(format!("{lane:?}").to_lowercase());
+            .join(format!("{lane:?}-{size:?}").to_lowercase());
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(self.title().replace('/', "-") + ".log");
         // A file, unlike a pipe, ends with the binary even if a failed test leaves a child behind.

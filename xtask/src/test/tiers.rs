@@ -9,6 +9,8 @@ use electrode_testkit::setup::Setup;
 pub(super) enum Tier {
     /// In `cargo xtask test`. A random search has a tenth of its size there (`electrode_testkit::cases`).
     Default,
+    /// The same size, but in the gate: a test of one of the [`DEFERRED`] packages.
+    Deferred,
     /// Only in the gate, where a random search has its full size.
     Gate,
     /// Only in `cargo xtask test --all`.
@@ -61,6 +63,10 @@ const ALL: &[&str] = &[
     "cli/system::redis::cluster::programs::later::",
     "cli/system::redis::follow::later::",
 ];
+
+/// The packages whose tests only the gate builds, by their folders. That takes a quarter of the CPU time of a first run,
+/// since their unit tests need optimisation. The system tests use both packages.
+pub(super) const DEFERRED: &[&str] = &["sim", "store"];
 
 const PROGRAMS: &[&str] = &[
     "cli/system::redis::cluster::programs::libraries::",
@@ -226,6 +232,8 @@ pub(super) fn of(test: &str) -> Tier {
         Tier::All
     } else if lists(GATE, test) {
         Tier::Gate
+    } else if (test.split_once('/')).is_some_and(|(package, _)| DEFERRED.contains(&package)) {
+        Tier::Deferred
     } else {
         Tier::Default
     }
@@ -293,6 +301,8 @@ mod tests {
     fn a_test_that_no_table_lists_runs_by_default_and_before_the_slow_suites() {
         assert_eq!(of("vr/lib::new"), Tier::Default);
         assert_eq!(of(&format!("{}x", GATE[0])), Tier::Gate);
+        assert_eq!(of("store/lib::new"), Tier::Deferred);
+        assert_eq!(of("store-api/lib::new"), Tier::Default);
         assert!(order("vr/lib") < order(SLOW[0]));
     }
 
