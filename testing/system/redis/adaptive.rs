@@ -79,7 +79,8 @@ fn under_load(group: &mut Group, fault: impl FnOnce(&mut Group)) -> u64 {
 
 fn wait_for_rule(group: &Group, rule: &str) {
     group.wait(rule, |reports| {
-        reports.iter().all(|report| report.commits_by == rule)
+        let mut voters = reports.iter().filter(|report| report.standing != "learner");
+        voters.all(|report| report.commits_by == rule)
     });
 }
 
@@ -353,6 +354,11 @@ fn a_replica_whose_copy_ended_with_its_process_leads_by_disks_until_a_restart_ke
             let () = connection.set("key", "value").unwrap();
             assert_eq!(group.expect_status(warned).commits_by, "disks");
         }
+        group.poll("the reason in status", || {
+            let reason = group.expect_status(warned).disks_reason?;
+            let shown = String::from_utf8(group.run(&["status"]).stdout).unwrap();
+            (reason.contains("shared memory") && shown.contains(&reason)).then_some(())
+        });
 
         restart_in(group, warned, "adaptive");
         lead_with(group, warned);

@@ -48,7 +48,8 @@ const LINES: &[(&str, i32, &str)] = &[
     ("member remove 3", 0, ""),
     ("transfer-primary", 0, ""),
     ("confirm-loss", 0, "no loss"),
-    ("cluster check", 1, "cluster"),
+    // `cluster::machines::upgrade` runs it against a cluster.
+    ("cluster check", 2, "no `cluster` line"),
     ("backup --output @/old.backup", 0, ""),
     ("import @/before.rdb --replace", 0, ""),
 ];

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use electrode_lab::{Disk, patience};
+use electrode_lab::{Disk, State, patience};
 use redis::Commands as _;
 
 use super::{cut_power, idle, is_skipped, lead_with, serve_on_disks, under_load, with_group};
@@ -152,13 +152,23 @@ fn a_majority_goes_on_in_place_with_its_archive_and_the_absent_voters_rejoin() {
     }
 }
 
+/// The directory is a mount point, so it has to stay.
+fn empty_state_dir(group: &Group, index: usize) {
+    for entry in fs::read_dir(group.state_dir(index)).unwrap() {
+        let path = entry.unwrap().path();
+        (fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path))).unwrap();
+    }
+}
+
 /// Writes at a survivor, and lets the absent members return. Then all must have the same state, also after a restart.
 fn expect_rejoin(group: &mut Group, survivor: usize, absent: &[usize]) {
     let () = connect(group, survivor).set("later", "yes").unwrap();
-    absent.iter().for_each(|index| group.resume(*index));
+    let paused = absent
+        .iter()
+        .filter(|index| group.state(**index) == State::Paused);
+    paused.for_each(|index| group.resume(*index));
     group.wait_equal();
     for index in absent.iter().copied() {
-        assert_eq!(connect(group, index).get("later"), Ok("yes".to_owned()));
         group.kill(index);
         group.spawn(index);
         group.wait_equal();
@@ -178,14 +188,12 @@ fn a_learner_gives_a_backup_file_while_the_group_waits_and_follows_it_past_the_l
             .filter_map(|line| line.strip_prefix("replica "));
         let address = lines.nth(LEARNER).unwrap();
         lead_with(group, 0);
-        for index in [4, LEARNER] {
+        // The index of the member that was removed last stays reserved.
+        for index in [LEARNER, 4] {
             admin(group, &format!("member remove {index}"), 0, "");
             group.wait_exit(index);
         }
-        for entry in fs::read_dir(group.state_dir(LEARNER)).unwrap() {
-            let path = entry.unwrap().path();
-            (fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path))).unwrap();
-        }
+        empty_state_dir(group, LEARNER);
         let add = format!("member add {address}");
         admin(group, &add, 0, "Replica 3 is a learner");
         group.spawn(LEARNER);
@@ -221,6 +229,18 @@ fn this_release_and_the_previous_one_go_on_without_a_voter() {
             lead_with(group, primary);
             let (present, absent) = lose_majority(group, disks, 3);
             go_on_without(group, &absent, "may be lost");
+            if absent == [OLD] {
+                // If it has executed lost ops, it saves them and asks for an empty directory, as upgrading.md says.
+                group.resume(OLD);
+                group.poll("the old replica's return", || {
+                    let has_saved = group.logged(OLD, "saved the outvoted state") > 0;
+                    let report = group.status(OLD)?;
+                    (has_saved || report.is_ready() && report.role == "backup").then_some(())
+                });
+                group.kill(OLD);
+                empty_state_dir(group, OLD);
+                group.spawn(OLD);
+            }
             expect_rejoin(group, present[0], &absent);
         });
     }

@@ -79,7 +79,7 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
     }
     has_own_shards();
     let mut old = launch(timeout_factor()).with(&["--durability=disk", SMALL_LIMIT]);
-    old.binary = previous;
+    old.binary.clone_from(&previous);
     let mut machines = Machines {
         lab: setup::idle(4, &old),
         running: Default::default(),
@@ -150,4 +150,11 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
         .unwrap();
         text.contains("shard 2: 5461 slots") && text.contains(": 22 keys")
     });
+
+    // Commands run with the binary of machine 0's next start.
+    machines.lab.launch_mut(0).binary = previous;
+    machines.run("cluster check", "one owner");
+    machines.run("cluster drain 2", "");
+    machines.run("users delete web", "");
+    machines.count(0, 3);
 }
