@@ -74,11 +74,22 @@ fn rule_25_the_longer_a_path_is_bad_the_longer_it_is_not_relied_on() {
         assert_eq!(plainly(&mut bench), [], "{length}");
         bench.hear(1, prepare_ok(0, 0, 0));
     }
-    bench.now = bench.now.plus(451 * MS);
+    bench.now = bench.now.plus(2001 * MS);
     bench.hear(1, prepare_ok(0, 0, 0));
     bench.hear(2, doubt());
     bench.now = bench.now.plus(51 * MS);
     assert_eq!(plainly(&mut bench), [], "a path that was good begins anew");
+}
+
+#[test]
+fn rule_25_a_backup_with_a_long_timeout_gets_plain_messages_for_most_of_the_time() {
+    let mut bench = primary();
+    bench.hear(2, doubt());
+    bench.now = bench.now.plus((50 + 1300) * MS);
+    bench.hear(1, prepare_ok(0, 0, 0));
+    bench.hear(2, doubt());
+    bench.now = bench.now.plus(2599 * MS);
+    assert_eq!(plainly(&mut bench), [2]);
 }
 
 #[test]

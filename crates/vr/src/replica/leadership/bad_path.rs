@@ -99,15 +99,20 @@ impl Replica<'_> {
             return;
         }
         let heartbeat = self.config.timing.heartbeat;
-        let patience = self.config.timing.view_change;
+        let longest_timeout = self
+            .config
+            .timing
+            .starved
+            .max(self.config.timing.view_change);
         let now = self.now;
         let plainly = &mut self.peers[from.index()].plainly;
-        // After lost packets a backup complains now and then. On a bad path it complains as soon as
-        // the plain messages end.
-        let again = plainly.until.plus(patience.saturating_mul(3)) > now && plainly.length > 0;
+        // After lost packets a backup complains now and then. On a bad path it complains one election timeout after
+        // the plain messages end. Without a fast path of its own, it learns a longer timeout from each such silence.
+        let silence = now.0.saturating_sub(plainly.until.0);
+        let again = silence < longest_timeout.saturating_mul(2) && plainly.length > 0;
         let longest = heartbeat.saturating_mul(LONGEST);
         plainly.length = if again {
-            plainly.length.saturating_mul(2).min(longest)
+            plainly.length.max(silence).saturating_mul(2).min(longest)
         } else {
             heartbeat.saturating_mul(2)
         };
