@@ -56,6 +56,8 @@ pub(crate) struct Trace {
     pub(crate) lines: Vec<Line>,
     pub(crate) arrows: Vec<Arrow>,
     pub(crate) warnings: u64,
+    /// How often a primary has resigned because of its own disk.
+    pub(crate) late_disks: u64,
 }
 
 impl Trace {
@@ -216,6 +218,7 @@ impl Trace {
 
     pub(crate) fn warning(&mut self, at: u64, node: usize, text: &str) {
         self.warnings += 1;
+        self.late_disks += u64::from(text.contains("disk is slower than the group"));
         self.line(at, Some(node), Kind::View, || format!("warning: {text}"));
     }
 

@@ -82,18 +82,26 @@ fn view(world: &World) -> Option<View> {
     world.checks.views.last().copied()
 }
 
+/// The clients of a plan can have about so many requests in flight.
+const FEW_OPS: u64 = 64;
+
 /// These replicas get no turn for so long, and all replicas stay in the view.
 fn stands_still(world: &mut World, nodes: &[usize], time: u64) -> Result<(), Violation> {
     super::demand_progress(world)?;
     let epoch = |world: &World| world.process(nodes[0]).map(|it| it.core().epoch().number);
     let (before, epoch_before) = (view(world), epoch(world));
+    let late_disks = world.trace.late_disks;
     for node in nodes {
         world.pause(*node, world.now + time);
     }
     world.run_until(world.now + time + 2 * world.plan.timing.view_change);
     super::checked(world)?;
     // A group that began amid faults may raise its level only now, and that begins an epoch.
-    if view(world) != before && epoch(world) == epoch_before {
+    let has_new_epoch = epoch(world) != epoch_before;
+    // Where only a few ops may wait for a disk, one burst of requests exceeds that, and the primary resigns by rule 18.
+    let had_burst =
+        world.plan.limits.undurable_ops <= FEW_OPS && world.trace.late_disks > late_disks;
+    if view(world) != before && !has_new_epoch && !had_burst {
         let state = world.describe();
         let text = format!("{nodes:?} got no turn for {} ms: {state}", time / MS);
         return Err(super::broken(KEPT, text));
