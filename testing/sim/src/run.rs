@@ -709,6 +709,21 @@ fn settle(world: &mut World, caught_up: &mut CaughtUp) -> Result<(), Violation> 
     }
     // Commit numbers reach all replicas by the next heartbeats.
     world.run_until(world.now + 300 * MS);
+    // On a bad path they reach a backup only after its complaint, which takes its longest election timeout (rule 25).
+    let deadline = world.now + 2 * world.plan.timing.starved;
+    let lags = |world: &World, node| {
+        let commit = world
+            .process(node)
+            .map(|process| process.core().snapshot().commit);
+        commit != Some(world.checks.committed().last())
+    };
+    while let Some((_, backup)) = world.plan.bad_path
+        && world.now < deadline
+        && lags(world, backup)
+    {
+        world.run_until(world.now + 100 * MS);
+        checked(world)?;
+    }
     checked(world)
 }
 
