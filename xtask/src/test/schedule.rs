@@ -1,6 +1,6 @@
 //! Runs suites in two lanes, so that no CPU idles while real groups wait for their timeouts.
 //!
-//! The foreground runs the system tests, and then the other tests that depend on real time. The
+//! The foreground runs the system tests, and beside them the other tests that depend on real time. The
 //! background has the lowest priority: it compiles the remaining test binaries, and runs the tests
 //! that only compute. Tests that need the CPUs to themselves run one at a time. They mostly wait,
 //! so those of the system tests come first, while the background has most work.
@@ -54,10 +54,13 @@ impl<'s> Schedule<'s> {
         };
         let foreground = |report: &mut Report| {
             self.run_suite(&self.suites.system, Lane::Exclusive, report)?;
-            self.run_suite(&self.suites.system, Lane::Foreground, report)?;
-            for suite in self.suites.others()? {
-                self.run_suite(suite, Lane::Foreground, report)?;
-            }
+            let system =
+                |report: &mut Report| self.run_suite(&self.suites.system, Lane::Foreground, report);
+            let others = |report: &mut Report| {
+                let mut suites = self.suites.await_others()?.iter();
+                suites.try_for_each(|suite| self.run_suite(suite, Lane::Foreground, report))
+            };
+            at_once(&system, &others, report)?;
             (self.foreground)(report)?;
             for suite in self.suites.others()? {
                 self.run_suite(suite, Lane::Exclusive, report)?;
@@ -95,14 +98,24 @@ impl<'s> Schedule<'s> {
 
 /// Runs both at once. The background's processes get only the CPU time that the foreground's leave.
 fn in_lanes(foreground: Checks<'_>, background: Checks<'_>, report: &mut Report) -> Result<()> {
+    let lowered = |report: &mut Report| {
+        // On Linux a thread has its own priority, and its child processes inherit that.
+        let lowered = rustix::process::setpriority_process(None, 19);
+        // The foreground waits for the background's build, so that runs in any case.
+        background(report)?;
+        lowered.context("lowering the priority")
+    };
+    at_once(foreground, &lowered, report)
+}
+
+/// Runs the second in a thread of its own.
+fn at_once(first: Checks<'_>, second: Checks<'_>, report: &mut Report) -> Result<()> {
     thread::scope(|scope| {
         let lane = scope.spawn(|| {
-            // On Linux a thread has its own priority, and its child processes inherit that.
-            rustix::process::setpriority_process(None, 19).context("lowering the priority")?;
             let mut own = Report::default();
-            background(&mut own).map(|()| own)
+            second(&mut own).map(|()| own)
         });
-        foreground(report)?;
+        first(report)?;
         let joined = lane.join();
         report.merge(joined.unwrap_or_else(|cause| panic::resume_unwind(cause))?);
         Ok(())

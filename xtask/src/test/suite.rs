@@ -82,6 +82,12 @@ impl Suites {
         built.map_err(|error| anyhow!("{error:#}"))
     }
 
+    /// The same, when another thread has built them.
+    pub(super) fn await_others(&self) -> Result<&[Suite]> {
+        self.others.wait();
+        self.others()
+    }
+
     pub(super) fn all(&self) -> Result<impl Iterator<Item = &Suite>> {
         Ok(iter::once(&self.system).chain(self.others()?))
     }
