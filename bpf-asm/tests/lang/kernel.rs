@@ -18,6 +18,7 @@ struct task_struct {
     tgid: u64,
     comm: [u8; 16],
     real_parent: &'static task_struct,
+    group_leader: &'static task_struct,
     thread_pid: &'static pid,
 }
 
@@ -44,7 +45,8 @@ fn pointers_arrays_and_chains_of_kernel_structs_are_read() {
         for id in &mut ids {
             let pid = ancestor.thread_pid;
             *id = pid.numbers[pid.level as usize].nr;
-            ancestor = ancestor.real_parent;
+            // The parent is the thread that has started the process.
+            ancestor = ancestor.real_parent.group_leader;
         }
         let again = kernel::<task_struct>(address(task) + u64::from(cpu() >> 20));
         ctx.output(&[
