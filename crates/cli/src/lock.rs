@@ -79,6 +79,7 @@ fn complain(error: &anyhow::Error) {
 }
 
 pub(crate) fn run(arguments: &Lock) -> ExitCode {
+    crate::output::show_warnings();
     ExitCode::from(act(arguments).unwrap_or_else(|(error, code)| {
         complain(&error);
         code

@@ -28,3 +28,10 @@ pub(crate) fn conclude(
         }
     }
 }
+
+/// Prints the library's warnings, such as that of a wait whose group doesn't reply.
+pub(crate) fn show_warnings() {
+    let format = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    let format = format.with_max_level(tracing::Level::WARN);
+    format.without_time().with_target(false).init();
+}

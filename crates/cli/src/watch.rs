@@ -74,6 +74,7 @@ pub(crate) struct Watch {
 }
 
 pub(crate) fn run(arguments: &Watch) -> ExitCode {
+    crate::output::show_warnings();
     let complain =
         |error: &dyn std::fmt::Display| eprintln!("electrode watch: {}", escape::message(error));
     let connected = Config::load(config_path(arguments.config.clone()))

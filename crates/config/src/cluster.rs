@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
@@ -99,6 +100,40 @@ pub fn with_shards(config: &Config, count: u16) -> Result<Config, ConfigError> {
     Ok(resized)
 }
 
+/// A file with a line `shards`, as if its `replica` lines were these members of shard 0, each with its index. A line stays
+/// if it gives its member's address, since that of a name may change.
+///
+/// # Errors
+/// The members' ports don't suffice for the shards.
+#[doc(hidden)]
+pub fn with_machines(
+    file: &Config,
+    members: &[(usize, SocketAddr)],
+) -> Result<Config, ConfigError> {
+    let resolved = file.resolve_known().map(|it| it.0).unwrap_or_default();
+    let places = members.iter().map(|(index, _)| index + 1).max();
+    let mut replicas = vec![Endpoint::none(); places.unwrap_or(0)];
+    for &(index, address) in members {
+        replicas[index] = match resolved.get(index) == Some(&address) {
+            true => file.replicas[index].clone(),
+            false => Endpoint {
+                host: address.ip().to_string(),
+                port: address.port(),
+            },
+        };
+    }
+    let Some(cluster) = (file.cluster.as_ref()).filter(|_| replicas != file.replicas) else {
+        return Ok(file.clone());
+    };
+    let mut text = String::from(if file.encrypt { "encrypt\n" } else { "" });
+    text.extend(replicas.iter().map(|it| format!("replica {it}\n")));
+    let (name, count) = (&cluster.name, cluster.shards.len());
+    Config::parse(
+        &format!("{text}cluster {name}\nshards {count}\n"),
+        &file.file,
+    )
+}
+
 /// The configuration of one shard on the machine with this state directory; `None` without a line `shards`.
 #[must_use]
 pub fn of_local_shard(config: &Config, state_dir: &Path, shard: u16) -> Option<Config> {
@@ -145,24 +180,34 @@ impl Config {
 
     /// Adds the shards of these `shard` lines that its cluster lacks. Other lines are ignored.
     pub fn add_shards(&mut self, lines: &str) {
-        let Some(cluster) = &mut self.cluster else {
+        for line in lines.lines() {
+            if let Some((number, addresses)) =
+                (line.strip_prefix("shard ")).and_then(|rest| rest.split_once(' '))
+                && let Ok(number) = number.parse()
+                && (self.cluster.as_ref()).is_some_and(|it| !it.shards.contains_key(&number))
+            {
+                self.set_shard(number, addresses);
+            }
+        }
+    }
+
+    /// Gives a shard of its cluster these replicas, which spaces separate. Wrong addresses are ignored.
+    #[doc(hidden)]
+    pub fn set_shard(&mut self, number: u16, addresses: &str) {
+        let (Some(cluster), Ok(group)) = (&mut self.cluster, Config::of_addresses(addresses))
+        else {
             return;
         };
-        let listed = lines.lines().filter_map(|line| {
-            let (number, addresses) = line.strip_prefix("shard ")?.split_once(' ')?;
-            Some((
-                number.parse().ok()?,
-                Config::of_addresses(addresses).ok()?.replicas,
-            ))
+        cluster.shares_machines &= cluster.shards.contains_key(&number);
+        let shard = cluster.shards.entry(number).or_insert(Shard {
+            slots: Vec::new(),
+            replicas: Vec::new(),
+            line: 0,
         });
-        for (number, replicas) in listed {
-            cluster.shares_machines &= cluster.shards.contains_key(&number);
-            let (slots, line) = (Vec::new(), 0);
-            cluster.shards.entry(number).or_insert(Shard {
-                slots,
-                replicas,
-                line,
-            });
+        shard.replicas.clone_from(&group.replicas);
+        if number == cluster.own {
+            self.lines = vec![shard.line; group.replicas.len()];
+            (self.f, self.replicas) = (group.f, group.replicas);
         }
     }
 

@@ -27,7 +27,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 pub use cluster::{
-    Cluster, MOST_PER_MACHINE, SHARDS_FILE, Shard, of_local_shard, recorded_shards,
+    Cluster, MOST_PER_MACHINE, SHARDS_FILE, Shard, of_local_shard, recorded_shards, with_machines,
     with_own_replicas, with_shards,
 };
 pub use endpoint::Endpoint;

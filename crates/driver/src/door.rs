@@ -10,6 +10,7 @@ mod in_parts;
 mod keyring;
 mod members;
 mod moves;
+mod other_group;
 mod roster;
 
 use std::collections::BTreeMap;
@@ -70,6 +71,8 @@ pub struct Door {
     checks_moves: bool,
     /// The latest authentic message that was refused for its source.
     outsider: Option<members::Outsider>,
+    /// The encoded reply to the latest request that was meant for another group, and its address.
+    pub(crate) rejection: Option<(SocketAddr, Vec<u8>)>,
     /// The replicas that get what goes to all.
     others: Vec<ReplicaId>,
     /// This replica's address, and then theirs.
@@ -182,6 +185,7 @@ impl Door {
             roster: Roster::new(index),
             checks_moves: false,
             outsider: None,
+            rejection: None,
             others: Vec::new(),
             reached: [].into(),
             clients: Clients::new(secret.seed()),
@@ -297,10 +301,15 @@ impl Door {
                 ),
             },
         };
-        self.admit(&envelope, &packet, source, encrypts)?;
         let packs = envelope.flags & FLAG_PACKS;
         // A request without a key passes with any of the group's.
         let is_encrypted = encrypts && client != 0;
+        if let Err(refusal) = self.admit(&envelope, &packet, source, encrypts) {
+            if matches!(refusal, Refusal::WrongGroup { .. }) {
+                self.reject(&packet, (source, packs), (client, is_encrypted));
+            }
+            return Err(refusal);
+        }
         match packet {
             Packet::Message(message) => {
                 if encrypts {

@@ -24,7 +24,9 @@
 mod boot_clock;
 mod cluster_watch;
 mod lock;
+mod outage;
 pub(crate) mod routing;
+mod shard_list;
 mod watch;
 
 use std::ops::RangeInclusive;

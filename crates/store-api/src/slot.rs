@@ -18,6 +18,13 @@ pub const SHARDS_REQUEST: [u8; 11] = [15, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0];
 /// The start of each of those lines. They are those of a configuration file.
 pub const SHARDS: &str = "shard ";
 
+/// From 0.6.0 on, the start of a further line for each shard: its number, and its group's incarnation. A shard that was
+/// added again, replaced or restored has another one.
+pub const INCARNATION: &str = "incarnation ";
+
+/// From 0.6.0 on, a last line if the group that replies has no slots.
+pub const DRAINED: &str = "drained";
+
 /// In the number of [`KvOp::Changes`](crate::KvOp::Changes), from 0.4.0 on: the client watches all groups, so a move
 /// of slots is no gap for it.
 pub const ACROSS_MOVES: u64 = 1 << 63;

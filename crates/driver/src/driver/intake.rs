@@ -108,7 +108,12 @@ impl Driver<'_> {
                         },
                     }
                 }
-                Err(refusal) => system.refused(index, refusal),
+                Err(refusal) => {
+                    system.refused(index, refusal);
+                    if let Some((source, message)) = self.door.rejection.take() {
+                        system.answer(&mut self.door, source, message);
+                    }
+                }
             }
         }
         Ok(())

@@ -7,12 +7,17 @@ use electrode_store_api::slot::ACROSS_MOVES;
 use smol::future::or;
 use smol::{Task, Timer};
 
+use super::outage::Outage;
+use super::shard_list::{Listed, ShardList};
 use super::watch::PAUSE;
 use super::{Change, Store, StoreError, Watch};
 use crate::RequestError;
 
 /// How long the other groups' changes wait for a group, and the pause between two requests for the list of groups.
 const SLOW: Duration = Duration::from_secs(1);
+
+/// How often a group is asked whether it is drained. A removed shard runs for longer than that without slots.
+const DRAIN_CHECK: Duration = Duration::from_millis(100);
 
 const NO_LIST: &str = "ERR the group doesn't name its cluster's shards: it has to have joined, and to run 0.4.0 or later";
 
@@ -27,19 +32,30 @@ pub struct ClusterWatch {
     prefix: Vec<u8>,
     groups: BTreeMap<u16, Group>,
     /// The request for the groups' numbers.
-    listing: Option<Task<Result<Vec<u16>, RequestError>>>,
+    listing: Option<Task<Result<ShardList, RequestError>>>,
     /// The changes of this round of requests, and of the last one. Those wait for earlier changes of their keys.
     arrived: Vec<Change>,
     held: Vec<Change>,
     ready: VecDeque<Change>,
 }
 
+/// A group's watch after a round of requests, and the list that the group gave before its changes, if it was asked for one.
+type Round = (Watch, Result<Option<ShardList>, StoreError>);
+
 #[derive(Debug)]
 struct Group {
     watch: Watch,
-    asking: Option<Task<(Watch, Result<(), StoreError>)>>,
+    asking: Option<Task<Round>>,
     /// Since when it owes a reply.
     asked: Option<Instant>,
+    outage: Outage,
+    incarnation: Option<u64>,
+    /// When it is next asked for its list.
+    list_due: Instant,
+    /// Whether it may have changes that this watch lacks, so that its end is a gap.
+    is_live: bool,
+    /// Whether another group has replied in its place.
+    is_replaced: bool,
 }
 
 impl Store {
@@ -61,21 +77,24 @@ impl Store {
             held: Vec::new(),
             ready: VecDeque::new(),
         };
-        let shards = self.shards().await?;
+        let shards = self.shards().await?.shards;
         if shards.is_empty() {
             return Err(StoreError::Refused(NO_LIST.to_owned()));
         }
-        for shard in shards {
+        for (shard, listed) in shards {
             let own = self.of_shard(shard).await?.watch(&watch.prefix).await?;
-            watch.add(shard, own);
+            watch.add(shard, &listed, own);
         }
         Ok(watch)
     }
 
-    async fn shards(&self) -> Result<Vec<u16>, RequestError> {
+    async fn shards(&self) -> Result<ShardList, RequestError> {
         match &self.client.cluster {
             Some(cluster) => cluster.discover(&self.client).await,
-            None => Ok(vec![0]),
+            None => Ok(ShardList {
+                shards: [(0, Listed::default())].into(),
+                is_drained: false,
+            }),
         }
     }
 
@@ -92,18 +111,32 @@ impl Store {
 
 impl Group {
     fn ask(&mut self) {
-        self.asked.get_or_insert_with(Instant::now);
+        let now = Instant::now();
+        self.asked.get_or_insert(now);
         self.asking.get_or_insert_with(|| {
+            let lists = self.watch.flag == ACROSS_MOVES && self.list_due <= now;
             let mut watch = self.watch.clone();
             smol::spawn(async move {
-                let done = watch.catch_up().await;
+                let round = async {
+                    let list = match lists {
+                        true => Some(ShardList::ask(&watch.store.client).await?),
+                        false => None,
+                    };
+                    watch.catch_up().await.map(|()| list)
+                };
+                let done = round.await;
                 (watch, done)
             })
         });
     }
 
     /// Takes its reply, unless it is slow.
-    async fn take(&mut self, changes: &mut Vec<Change>) -> Result<(), StoreError> {
+    async fn take(
+        &mut self,
+        shard: u16,
+        store: &Store,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), StoreError> {
         let Some((asking, asked)) = self.asking.as_mut().zip(self.asked) else {
             return Ok(());
         };
@@ -116,20 +149,37 @@ impl Group {
         };
         (self.watch, self.asking) = (watch, None);
         changes.extend(self.watch.waiting.drain(..));
-        match done {
-            Err(StoreError::Request(error))
+        match (done, &store.client.cluster) {
+            (Err(StoreError::Request(error @ RequestError::WrongGroup { .. })), Some(cluster)) => {
+                cluster.on_error(shard, &error);
+                self.is_replaced = true;
+            }
+            (Err(StoreError::Request(error)), _)
                 if !matches!(
                     error,
                     RequestError::Forbidden | RequestError::WrongGroup { .. }
                 ) =>
             {
-                Ok(())
+                (self.outage).on_error(format_args!("the watch of shard {shard}"), error);
             }
-            done => {
+            (done, _) => {
                 self.asked = None;
-                done
+                self.outage.on_reply();
+                if let Some(list) = done? {
+                    self.incarnation = list.shards.get(&shard).and_then(|it| it.incarnation);
+                    // A release before 0.6.0 doesn't tell.
+                    self.is_live = self.incarnation.is_some() && !list.is_drained;
+                    self.list_due = Instant::now() + DRAIN_CHECK;
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Whether it is silent, and the cluster lists no group or another one under its number.
+    fn has_ended(&self, listed: Option<&Listed>) -> bool {
+        let is_silent = self.asked.is_some_and(|it| it.elapsed() >= SLOW);
+        self.is_replaced || is_silent && listed.is_none_or(|it| it.is_other_than(self.incarnation))
     }
 }
 
@@ -137,8 +187,8 @@ impl ClusterWatch {
     /// Waits for the next change. After an error you can call it again without missing a change.
     ///
     /// # Errors
-    /// As [`Watch::next`], but it waits for a group that doesn't reply. A group that was restored or replaced needs a
-    /// new watch.
+    /// As [`Watch::next`], but it waits for a group that doesn't reply, and logs a warning. It returns
+    /// [`StoreError::Compacted`] once if a group was restored, replaced or removed before the watch had its last changes.
     pub async fn next(&mut self) -> Result<Change, StoreError> {
         loop {
             if let Some(change) = self.ready.pop_front() {
@@ -146,8 +196,8 @@ impl ClusterWatch {
             }
             self.follow_list().await?;
             self.groups.values_mut().for_each(Group::ask);
-            for group in self.groups.values_mut() {
-                group.take(&mut self.arrived).await?;
+            for (shard, group) in &mut self.groups {
+                group.take(*shard, &self.store, &mut self.arrived).await?;
             }
             self.ready
                 .extend(release(&mut self.held, &mut self.arrived));
@@ -157,39 +207,41 @@ impl ClusterWatch {
         }
     }
 
-    fn add(&mut self, shard: u16, mut watch: Watch) {
+    fn add(&mut self, shard: u16, listed: &Listed, mut watch: Watch) {
         watch.flag = self
             .store
             .client
             .cluster
             .as_ref()
             .map_or(0, |_| ACROSS_MOVES);
-        let (asking, asked) = (None, None);
-        self.groups.insert(
-            shard,
-            Group {
-                watch,
-                asking,
-                asked,
-            },
-        );
+        let group = Group {
+            watch,
+            asking: None,
+            asked: None,
+            outage: Outage::default(),
+            incarnation: listed.incarnation,
+            list_due: Instant::now(),
+            is_live: listed.incarnation.is_some(),
+            is_replaced: false,
+        };
+        self.groups.insert(shard, group);
     }
 
     /// All changes of a new group are later than the start of this watch.
     async fn follow_list(&mut self) -> Result<(), StoreError> {
-        if let Some(listing) = self.listing.take_if(|it| it.is_finished()) {
-            let shards = listing.await.unwrap_or_default();
-            let is_up = |group: &Group| group.asked.is_none_or(|it| it.elapsed() < SLOW);
-            self.groups
-                .retain(|shard, group| shards.is_empty() || shards.contains(shard) || is_up(group));
-            for shard in shards {
+        if let Some(listing) = self.listing.take_if(|it| it.is_finished())
+            && let Ok(ShardList { shards, .. }) = listing.await
+            && !shards.is_empty()
+        {
+            let ended = (self.groups).extract_if(.., |shard, it| it.has_ended(shards.get(shard)));
+            let gaps = ended.filter(|(_, group)| group.is_live);
+            if let Some(position) = gaps.map(|(_, group)| group.watch.position()).max() {
+                return Err(StoreError::Compacted(position));
+            }
+            for (&shard, listed) in &shards {
                 if !self.groups.contains_key(&shard) {
-                    let watch = self
-                        .store
-                        .of_shard(shard)
-                        .await?
-                        .watch_after(&self.prefix, 0);
-                    self.add(shard, watch);
+                    let store = self.store.of_shard(shard).await?;
+                    self.add(shard, listed, store.watch_after(&self.prefix, 0));
                 }
             }
         }

@@ -14,6 +14,7 @@ use smol::future::FutureExt as _;
 use smol::{Task, Timer};
 
 use super::boot_clock::{self, sleep_until};
+use super::outage::Outage;
 use super::{Store, StoreError, answers, pipeline};
 use crate::RequestError;
 
@@ -115,7 +116,7 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::NotFree`] after the time of [`LockOptions::wait`]. Without that,
-    /// only errors that a retry can't fix.
+    /// only errors that a retry can't fix. It logs a warning while the group doesn't reply.
     pub async fn lock(
         &self,
         name: impl AsRef<str>,
@@ -137,7 +138,7 @@ impl Store {
         let end = give_up.and_then(|give_up| give_up.checked_add(LAST_ATTEMPT));
         let within = || end.map_or(useful, |end| useful.min(end - Instant::now()));
         // A question that had no answer may have set the key, or may do so later.
-        let mut unanswered = false;
+        let (mut unanswered, mut outage) = (false, Outage::default());
         loop {
             let until = lasts_until(ttl);
             let had = match key.take(ttl, within()).await {
@@ -157,9 +158,12 @@ impl Store {
                 Ok(Some(version)) if boot_clock::now() < until => {
                     return Ok(key.keep(version, ttl, until));
                 }
-                Ok(None) if waits => {}
+                Ok(None) if waits => outage.on_reply(),
                 Ok(_) => return Err(StoreError::NotFree(name.to_owned())),
-                Err(error) if waits && may_pass(&error) => unanswered = true,
+                Err(error) if waits && may_pass(&error) => {
+                    unanswered = true;
+                    outage.on_error(format_args!("the lock {name}"), error);
+                }
                 Err(error) => return Err(error),
             }
             while give_up.is_none_or(|give_up| Instant::now() < give_up) {

@@ -1,14 +1,18 @@
 //! In a cluster, sends each op to the group that owns its key. A group's refusal names the owner.
+//!
+//! A shard's number doesn't identify its group. A session ends when the cluster lists another group under its number, or
+//! when another group replies.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use electrode_store_api::error_kind::ErrorKind;
-use electrode_store_api::slot::{Moved, PAUSED, SHARDS, SHARDS_REQUEST, refusal_in, slot_of};
+use electrode_store_api::slot::{Moved, PAUSED, refusal_in, slot_of};
 use electrode_store_api::{KvOp, KvResult};
 use smol::Timer;
 
+use super::shard_list::{Listed, ShardList};
 use super::{Store, StoreError};
 use crate::{Client, ClientKey, Config, RequestError};
 
@@ -38,6 +42,10 @@ struct Known {
     owners: BTreeMap<u16, u16>,
     /// When each group last replied.
     replied: BTreeMap<u16, Instant>,
+    /// The group that the cluster last listed under each number.
+    listed: BTreeMap<u16, Listed>,
+    /// Whether the session that the client began with is with a former group.
+    is_own_replaced: bool,
 }
 
 impl Cluster {
@@ -67,20 +75,26 @@ impl Cluster {
             .collect()
     }
 
-    /// Asks a group for the cluster's shards, and returns their numbers. Before 0.4.0 it names none.
-    async fn ask_for_shards(&self, client: &Client) -> Result<Vec<u16>, RequestError> {
-        let lines = match client.read(SHARDS_REQUEST).await {
-            Err(RequestError::NotRead) => Vec::new(),
-            result => result?,
-        };
-        let lines = String::from_utf8_lossy(&lines);
-        self.config().add_shards(&lines);
-        let number = |line: &str| line.strip_prefix(SHARDS)?.split(' ').next()?.parse().ok();
-        Ok(lines.lines().filter_map(number).collect())
+    /// Asks a group for the cluster's shards, and follows its list.
+    async fn ask_for_shards(&self, client: &Client) -> Result<ShardList, RequestError> {
+        let list = ShardList::ask(client).await?;
+        for (&shard, listed) in &list.shards {
+            let before = self.known().listed.insert(shard, listed.clone());
+            let former = before.filter(|before| listed.is_other_than(before.incarnation));
+            // The file may reach a group at other addresses than the cluster does.
+            let has_moved = (former.as_ref()).is_some_and(|it| it.addresses != listed.addresses);
+            if has_moved || !self.shards().contains(&shard) {
+                self.config().set_shard(shard, &listed.addresses);
+            }
+            if former.is_some() {
+                self.end_session(shard);
+            }
+        }
+        Ok(list)
     }
 
     /// The same with all known groups, the own one first, until one names the shards.
-    pub(crate) async fn discover(&self, own: &Client) -> Result<Vec<u16>, RequestError> {
+    pub(crate) async fn discover(&self, own: &Client) -> Result<ShardList, RequestError> {
         let began = Instant::now();
         loop {
             let round = Instant::now();
@@ -92,13 +106,14 @@ impl Cluster {
         }
     }
 
-    async fn ask_each_for_shards(&self, own: &Client) -> Result<Vec<u16>, RequestError> {
-        let (deadline, mut found) = (own.deadline.min(FRESH), Ok(Vec::new()));
+    async fn ask_each_for_shards(&self, own: &Client) -> Result<ShardList, RequestError> {
+        let (deadline, mut found) = (own.deadline.min(FRESH), Ok(ShardList::default()));
         let others = self.shards().into_iter().filter(|it| *it != self.own);
         for shard in [self.own].into_iter().chain(others) {
             if let Ok(client) = self.client_of(shard).await {
-                match self.ask_for_shards(&client.with_deadline(deadline)).await {
-                    Ok(shards) if !shards.is_empty() => return Ok(shards),
+                let answer = self.ask_for_shards(&client.with_deadline(deadline)).await;
+                match answer.inspect_err(|error| self.on_error(shard, error)) {
+                    Ok(list) if !list.shards.is_empty() => return Ok(list),
                     answer if shard == self.own => found = answer,
                     _ => {}
                 }
@@ -107,15 +122,35 @@ impl Cluster {
         found
     }
 
-    /// The group that is taken to own a slot, and its client unless that is the own one.
-    fn owner(&self, slot: u16) -> (u16, Option<Client>) {
-        let known = self.known();
-        let shard = known.owners.get(&slot);
-        let client = shard.and_then(|it| known.clients.get(it)).cloned();
-        (
-            *shard.filter(|_| client.is_some()).unwrap_or(&self.own),
-            client,
-        )
+    /// The group that is taken to own a slot.
+    fn owner(&self, slot: u16) -> u16 {
+        *self.known().owners.get(&slot).unwrap_or(&self.own)
+    }
+
+    fn is_fresh(&self, shard: u16) -> bool {
+        (self.known().replied.get(&shard)).is_some_and(|it| it.elapsed() < FRESH)
+    }
+
+    /// The next request for this shard goes to whichever group is there then.
+    fn end_session(&self, shard: u16) {
+        let known = &mut *self.known();
+        known.clients.remove(&shard);
+        known.replied.remove(&shard);
+        known.is_own_replaced |= shard == self.own;
+    }
+
+    pub(super) fn on_error(&self, shard: u16, error: &RequestError) {
+        if matches!(error, RequestError::WrongGroup { .. }) {
+            self.end_session(shard);
+        }
+    }
+
+    /// The client for an op, with the options of the one that the program has.
+    async fn session(&self, shard: u16, own: &Client) -> Result<Client, String> {
+        if shard == self.own && !self.known().is_own_replaced {
+            return Ok(own.clone());
+        }
+        Ok(self.client_of(shard).await?.reading_like(own))
     }
 
     pub(super) async fn client_of(&self, shard: u16) -> Result<Client, String> {
@@ -132,9 +167,9 @@ impl Cluster {
         Ok(client)
     }
 
-    /// Takes the refusal of a group, which also knows where the owner is.
+    /// Takes the refusal of a group, which also knows who and where the owner is.
     async fn learn(&self, moved: Moved, refuser: &Client) -> Result<(), StoreError> {
-        if !self.shards().contains(&moved.shard) {
+        if !self.is_fresh(moved.shard) {
             // The op wasn't executed, whatever becomes of this read.
             let _ = self.ask_for_shards(refuser).await;
         }
@@ -143,13 +178,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Finds a key's owner by reads, if the presumed one hasn't replied lately. That one may be down or drained,
-    /// and a write that it has been sent can't be sent elsewhere.
+    /// Finds a key's owner by reads, if the presumed one hasn't replied lately. That one may be down, drained or
+    /// replaced, and a write that it has been sent can't be sent elsewhere.
     async fn locate(&self, own: &Client, key: &[u8], until: Instant) {
         let slot = slot_of(key);
-        let (presumed, client) = self.owner(slot);
-        let replied = self.known().replied.get(&presumed).copied();
-        if replied.is_some_and(|it| it.elapsed() < FRESH) {
+        let presumed = self.owner(slot);
+        if self.is_fresh(presumed) {
             return;
         }
         let others: Vec<u16> = self
@@ -160,41 +194,34 @@ impl Cluster {
         if others.is_empty() {
             return;
         }
-        let probe = |client: Client| {
+        let probe = |shard: u16| async move {
+            let client = self.session(shard, own).await.ok()?;
             let left = until.saturating_duration_since(Instant::now());
-            (client.with_deadline(PROBE.min(left))).read(KvOp::Get { key }.encode())
+            let client = client.with_deadline(PROBE.min(left));
+            let result = client.read(KvOp::Get { key }.encode()).await;
+            let result = result.inspect_err(|error| self.on_error(shard, error));
+            Some((result.ok()?, client))
         };
-        if probe(client.unwrap_or_else(|| own.clone())).await.is_ok() {
+        if probe(presumed).await.is_some() {
             return;
         }
         for shard in others.into_iter().take_while(|_| Instant::now() < until) {
-            let asked = Moved { slot, shard };
-            let Ok(client) = self.client_of(shard).await else {
-                continue;
-            };
-            let owner = match probe(client.clone()).await {
-                Ok(result) if result != KvResult::BadOperation.encode() => {
-                    refusal_in(&result).map_or(Some(asked), Moved::parse)
-                }
-                _ => None,
-            };
-            if let Some(owner) = owner {
+            if let Some((result, client)) = probe(shard).await
+                && result != KvResult::BadOperation.encode()
+                && let Some(owner) =
+                    refusal_in(&result).map_or(Some(Moved { slot, shard }), Moved::parse)
+            {
                 // Otherwise the op goes to the presumed owner, and fails there.
-                if owner.shard != presumed {
-                    let _ = self.learn(owner, &client.with_deadline(PROBE)).await;
-                }
+                let _ = self.learn(owner, &client).await;
                 return;
             }
         }
     }
 
     /// The owner may have been drained or replaced, so the next op starts at the client's own group.
-    fn forget(&self, slot: u16, error: &RequestError) {
-        let known = &mut *self.known();
-        if let (Some(shard), RequestError::WrongGroup { .. }) = (known.owners.remove(&slot), error)
-        {
-            known.clients.remove(&shard);
-        }
+    fn forget(&self, Moved { slot, shard }: Moved, error: &RequestError) {
+        self.known().owners.remove(&slot);
+        self.on_error(shard, error);
     }
 }
 
@@ -220,17 +247,27 @@ impl Store {
         let mut left = within.saturating_sub(began.elapsed());
         let mut has_moved = false;
         loop {
-            let (shard, owner) = cluster.map_or((0, None), |it| it.owner(slot_of(key)));
-            let owner =
-                owner.map_or_else(|| self.client.clone(), |it| it.reading_like(&self.client));
-            let owner = owner.with_deadline(left);
+            let owner = match cluster {
+                Some(cluster) => {
+                    let slot = slot_of(key);
+                    let shard = cluster.owner(slot);
+                    let place = Moved { slot, shard };
+                    let client = cluster.session(shard, &self.client).await;
+                    let client = client.map_err(|why| unreachable_owner(place, &why))?;
+                    (client, Some((cluster, place)))
+                }
+                None => (self.client.clone(), None),
+            };
+            let (owner, place) = (owner.0.with_deadline(left), owner.1);
             let result = send(owner.clone()).await;
-            let result = result.inspect_err(|error| {
-                cluster.iter().for_each(|it| it.forget(slot_of(key), error))
-            })?;
-            if let Some(cluster) = cluster {
-                cluster.known().replied.insert(shard, Instant::now());
+            match (place, &result) {
+                (Some((cluster, place)), Err(error)) => cluster.forget(place, error),
+                (Some((cluster, place)), Ok(_)) => {
+                    cluster.known().replied.insert(place.shard, Instant::now());
+                }
+                (None, _) => {}
             }
+            let result = result?;
             let waits = match (refusal_in(&result).map(ErrorKind::of), cluster) {
                 (Some(ErrorKind::Paused), _) => true,
                 (Some(ErrorKind::Moved(moved)), None) => {
@@ -257,7 +294,7 @@ impl Store {
     pub async fn whole_config(&self) -> Option<(Config, Vec<u16>)> {
         let cluster = self.client.cluster.as_deref()?;
         let named = cluster.discover(&self.client).await.unwrap_or_default();
-        Some((cluster.config().clone(), named))
+        Some((cluster.config().clone(), named.shards.into_keys().collect()))
     }
 
     /// Executes an op for this key at its group, and returns the result. For the command `electrode client`.

@@ -37,7 +37,7 @@ pub enum Value {
 /// reported.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    store: Store,
+    pub(super) store: Store,
     prefix: Vec<u8>,
     /// The last change that the answers so far covered.
     after: u64,

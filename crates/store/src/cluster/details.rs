@@ -10,7 +10,7 @@ use super::{Cluster, Ranges, Reply, Shard, SlotMap, Standing};
 use crate::batch::{Header, Kind, Marks};
 use crate::data::keyspace::Keyspace;
 use crate::pipeline::{put, take};
-use crate::slot::SHARDS;
+use crate::slot::{DRAINED, INCARNATION, SHARDS};
 
 /// The first byte of an amendment. No [`Op`](super::Op) starts so, and lower levels refuse it alike.
 pub(super) const AMENDMENT: u8 = 0xfe;
@@ -109,14 +109,18 @@ impl Cluster {
         })
     }
 
-    /// The shards whose addresses it knows, as the lines of a configuration file.
+    /// The reply to [`SHARDS_REQUEST`](crate::slot::SHARDS_REQUEST).
     #[must_use]
     pub fn shard_lines(&self) -> String {
         let mut lines = String::new();
         for (shard, addresses) in &self.details.addresses {
-            if self.incarnation_of(*shard).is_some() {
+            if let Some(incarnation) = self.incarnation_of(*shard) {
                 let _ = writeln!(lines, "{SHARDS}{shard} {addresses}");
+                let _ = writeln!(lines, "{INCARNATION}{shard} {incarnation}");
             }
+        }
+        if !self.needs(self.shard) && self.import.is_none() {
+            let _ = writeln!(lines, "{DRAINED}");
         }
         lines
     }
