@@ -22,7 +22,7 @@ services.electrode = {
   metricsOpenFirewall = true;
 };
 imports = [ electrode.nixosModules.archive ];
-services.electrode-archive = { enable = index == 2; retention = "7days"; metrics = "0.0.0.0:9099"; metricsOpenFirewall = true; };
+services.electrode-archive = { enable = index == 2; retention = "7days"; settings.renew = true; metrics = "0.0.0.0:9099"; metricsOpenFirewall = true; };
             nixpkgs.hostPlatform = "x86_64-linux";
             services.electrode = {
               enable = true;

@@ -222,10 +222,10 @@ def restore() -> None:
         # A terminal takes only short lines.
         for start in range(0, len(backup), 2000):
             replica.succeed(f"echo {backup[start : start + 2000]} >> backup.base64")
-        replica.succeed("base64 -d backup.base64 | tar -xz", printed("electrode restore latest.backup"), timeout=120)
+        restoring = "SOURCE=latest.backup " + printed("--replace")
+        replica.succeed("base64 -d backup.base64 | tar -xz", restoring, timeout=120)
     wait_group()
     assert client.succeed(redis_cli(HOSTS[0], "get first")).strip() == "1"
-    replica2.succeed(printed("systemctl start electrode-archive"), timeout=120)
     before = processes()
     for replica in replicas:
         deploy(replica, "printed")

@@ -30,6 +30,13 @@ use super::{Access, Filter, Metrics, Reader, Settings};
 const LOOK: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(10);
 
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} is the archive of another cluster: it has none of the groups that answer. A new or restored cluster needs a new directory; --renew follows a restored one",
+    .0.display()
+)]
+pub(super) struct OtherCluster(PathBuf);
+
 /// What the archiver of a cluster is started with.
 pub struct ClusterSettings<'a> {
     /// Reads the files, and asks the cluster. Returns all shards' addresses, the keys, and the present shards if the
@@ -264,8 +271,7 @@ fn start_due(
     }
     ensure!(
         strangers == 0 || strangers < workers.len(),
-        "{} is the archive of another cluster: it has none of the groups that answer. A new or restored cluster needs a new directory",
-        directory.display()
+        OtherCluster(directory.to_owned())
     );
     Ok(())
 }
@@ -298,7 +304,7 @@ fn expire(directory: &Path, present: &[Shard], retention_ms: u64) -> Result<()> 
 }
 
 /// The retention that the archive was last given.
-fn stored_retention(directory: &Path) -> Option<Duration> {
+pub(super) fn stored_retention(directory: &Path) -> Option<Duration> {
     let manifests = parts(directory)
         .into_iter()
         .filter_map(|(_, path)| Manifest::read(&path).ok()?);
@@ -318,7 +324,7 @@ pub fn run(
         directory
             .names()?
             .iter()
-            .all(|it| it.starts_with("shard-") || it == "lost+found")
+            .all(|it| it.starts_with("shard-") || super::replaced::is_foreign(it))
             && backups(path).is_empty(),
         "{} has other files than those of a cluster's archive; name such an archive or an empty directory",
         path.display()

@@ -22,6 +22,7 @@ mod metrics;
 mod moment;
 mod reader;
 mod record;
+mod replaced;
 mod replicas;
 mod writer;
 
@@ -35,3 +36,6 @@ pub use listing::{Filter, print as list};
 pub use metrics::Metrics;
 pub use moment::{Moment, Place, Places};
 pub use reader::{Archive as Reader, warn_of_quota};
+pub use replaced::{
+    earlier_archives, is_being_renewed, is_of_other_groups, latest_moments, renew, set_aside,
+};

@@ -16,7 +16,7 @@ use super::access::Access;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the archive is of group {0:016x}, and group {1:016x} answers. A new or restored group needs a new directory"
+    "the archive is of group {0:016x}, and group {1:016x} answers. A new or restored group needs a new directory; --renew follows a restored one"
 )]
 pub(super) struct OtherGroup(pub(super) u64, pub(super) u64);
 

@@ -55,7 +55,7 @@ impl Directory {
             "{name} is the archive of a cluster: give --cluster"
         );
         let manifest = Manifest::read(path)?;
-        let is_harmless = |it: &String| it == manifest::NEW_NAME || it == "lost+found";
+        let is_harmless = |it: &String| it == manifest::NEW_NAME || super::replaced::is_foreign(it);
         ensure!(
             manifest.is_some() || directory.names()?.iter().all(is_harmless),
             "{name} has files, but no {}; name an archive or an empty directory",

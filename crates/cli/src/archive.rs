@@ -11,10 +11,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use argh::FromArgs;
 use electrode::{ClientKey, Config};
-use electrode_archive::{Access, ClusterSettings, Filter, Metrics, Moment, Reader, Settings};
+use electrode_archive::{
+    Access, ClusterSettings, Filter, Metrics, Moment, Reader, Settings, is_of_other_groups,
+};
 use electrode_wire::Keys;
 
-use crate::arguments::USAGE;
+use crate::arguments::{USAGE, config_path};
+use crate::cluster::listing::ask;
 use crate::cluster::{Lister, report_of, shares_machines};
 use crate::member::config_and_keys;
 use crate::output::conclude;
@@ -58,6 +61,11 @@ pub(crate) struct Archive {
     #[argh(option, from_str_fn(retention))]
     retention: Option<Duration>,
 
+    /// when a restored group takes the place of the archived one, move the archive into the subdirectory replaced-TIME,
+    /// and begin a new one (default: exit with code 1)
+    #[argh(switch)]
+    renew: bool,
+
     /// serve /metrics at this address and port (default: none)
     #[argh(option)]
     http: Option<SocketAddr>,
@@ -99,7 +107,7 @@ pub(crate) fn run(arguments: &Archive) -> ExitCode {
 /// What is archived.
 enum Job {
     /// With whether its file has got a line `shards` since.
-    Group(Box<Settings>, Rc<Cell<bool>>),
+    Group(Box<Access>, Rc<Cell<bool>>),
     Cluster,
 }
 
@@ -128,11 +136,7 @@ impl Archive {
             config_and_keys(config.clone(), key.as_deref())
                 .inspect(|it| noted.set(shares_machines(&it.0)))
         }))?;
-        let retention = self.retention;
-        Ok(Some(Job::Group(
-            Box::new(Settings { access, retention }),
-            has_shards,
-        )))
+        Ok(Some(Job::Group(Box::new(access), has_shards)))
     }
 
     fn run(&self, job: Option<Job>) -> Result<()> {
@@ -162,8 +166,41 @@ impl Archive {
                 .with_context(|| format!("--http {address}"))?;
         }
         let is_stopped = || stop.received().is_some();
-        if let Job::Group(settings, has_shards) = job {
-            electrode_archive::follow(&self.directory, None, *settings, &metrics, &|| {
+        let (mut job, mut retention) = (job, self.retention);
+        let mut renews = self.renew && electrode_archive::is_being_renewed(&self.directory);
+        loop {
+            if renews {
+                retention = retention.or(electrode_archive::renew(&self.directory)?);
+            }
+            match self.follow(job, retention, &metrics, &is_stopped) {
+                Err(error) if self.renew && is_of_other_groups(&error) && self.is_restored()? => {}
+                ended => return ended,
+            }
+            (job, renews) = (self.settings()?.expect("this is no listing"), true);
+        }
+    }
+
+    /// Whether the group has started from a backup. One that has started empty must not displace the archive of its data.
+    fn is_restored(&self) -> Result<bool> {
+        let config = Config::load(config_path(self.config.clone()))?;
+        let answers = ask(&config, Duration::from_secs(2));
+        let mut reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
+        Ok(reports.any(|report| report.status == "normal" && report.restored))
+    }
+
+    fn follow(
+        &self,
+        job: Job,
+        retention: Option<Duration>,
+        metrics: &Metrics,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<()> {
+        if let Job::Group(access, has_shards) = job {
+            let settings = Settings {
+                access: *access,
+                retention,
+            };
+            electrode_archive::follow(&self.directory, None, settings, metrics, &|| {
                 is_stopped() || has_shards.get()
             })?;
             ensure!(
@@ -184,7 +221,6 @@ impl Archive {
             known = Some((config, keys, lister));
             Ok((whole, keys, present))
         };
-        let retention = self.retention;
         electrode_archive::follow_cluster(
             &self.directory,
             ClusterSettings {
@@ -192,8 +228,8 @@ impl Archive {
                 report: &|config, keys| report_of(config, ClientKey::of_group(keys.own).as_ref()),
                 retention,
             },
-            &metrics,
-            &is_stopped,
+            metrics,
+            is_stopped,
         )
     }
 }

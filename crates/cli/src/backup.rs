@@ -172,9 +172,9 @@ fn save_cluster(arguments: &Backup, from: Option<usize>) -> anyhow::Result<Files
             cluster::shares_machines(&config),
             "--cluster takes --replica only with a line `shards`; `electrode cluster config SHARD` prints the file of one shard"
         );
-        let groups = cluster::covered(&config);
-        return save_survivor(out, (0..).take(groups.len()), |shard, file| {
-            save(&groups[usize::from(shard)].1, file)
+        let listing = cluster::listing::Listing::of(&config);
+        return save_survivor(out, 0..listing.count().unwrap_or(1), |shard, file| {
+            save(&listing.config.of_shard(shard).expect("it is listed"), file)
         });
     }
     let cluster = Cluster::connect(&config, ClientKey::of_group(key.key).as_ref(), timeout)?;

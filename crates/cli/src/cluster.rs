@@ -4,6 +4,7 @@ mod amend;
 pub(crate) mod catalog;
 mod check;
 pub(crate) mod command;
+pub(crate) mod lease;
 pub(crate) mod listing;
 pub(crate) mod memory;
 mod moving;
@@ -57,17 +58,19 @@ pub(crate) fn shard_count(config: &Config) -> Option<Shard> {
         .ok()
 }
 
-/// The groups that a command for one group covers, each with the start of a message about it.
+/// The groups that a command for one group covers, each with the start of a message about it. A shard that hasn't formed
+/// is no group.
 pub(crate) fn covered(file: &Config) -> Vec<(String, Config)> {
-    groups_of(&Listing::of(file).config)
+    groups_of(&Listing::of(file))
 }
 
-fn groups_of(config: &Config) -> Vec<(String, Config)> {
-    match config.cluster.as_ref().filter(|it| it.shares_machines) {
-        Some(cluster) => (cluster.shards.keys())
-            .filter_map(|shard| Some((format!("shard {shard}: "), config.of_shard(*shard)?)))
+fn groups_of(listing: &Listing) -> Vec<(String, Config)> {
+    match shares_machines(&listing.config) {
+        true => all_of(&listing.config)
+            .filter(|(shard, _)| !listing.is_unformed(*shard))
+            .map(|(shard, config)| (format!("shard {shard}: "), config))
             .collect(),
-        None => vec![(String::new(), config.clone())],
+        false => vec![(String::new(), listing.config.clone())],
     }
 }
 
@@ -76,7 +79,8 @@ pub(crate) fn all_covered(
     config: &Config,
     key: Option<&ClientKey>,
 ) -> Result<Vec<(String, Config)>> {
-    let Listing { config, source } = &Listing::of(config);
+    let listing = Listing::of(config);
+    let Listing { config, source, .. } = &listing;
     if shares_machines(config) && !matches!(source, listing::Source::Catalog(_)) {
         let lacking = Lister::new(config, key)?
             .list()
@@ -89,7 +93,7 @@ pub(crate) fn all_covered(
             );
         }
     }
-    Ok(groups_of(config))
+    Ok(groups_of(&listing))
 }
 
 pub(crate) fn client(config: &Config, key: Option<&ClientKey>) -> Result<Client> {
@@ -116,14 +120,15 @@ pub(crate) struct Lister(Store);
 
 impl Lister {
     pub(crate) fn new(config: &Config, key: Option<&ClientKey>) -> Result<Lister> {
+        Lister::of(&Listing::of(config), key)
+    }
+
+    fn of(Listing { config, .. }: &Listing, key: Option<&ClientKey>) -> Result<Lister> {
         ensure!(
             config.cluster.is_some(),
             "the configuration has no `cluster` line"
         );
-        Ok(Lister(Store::new(client(
-            &Listing::of(config).config,
-            key,
-        )?)))
+        Ok(Lister(Store::new(client(config, key)?)))
     }
 
     /// The configuration with all shards that the cluster has ever named, and those that it names now, if it replies.
@@ -139,7 +144,8 @@ fn all_of(config: &Config) -> impl Iterator<Item = (Shard, Config)> {
 }
 
 impl Cluster {
-    /// Asks all groups of the configuration's cluster, which it has to have.
+    /// Asks all groups of the configuration's cluster, which it has to have. It leaves out those that have no slots, and
+    /// don't serve.
     pub(crate) fn connect(
         config: &Config,
         key: Option<&ClientKey>,
@@ -151,6 +157,7 @@ impl Cluster {
             groups.insert(shard, (config, client));
         }
         let until = Instant::now() + timeout;
+        leave_out_idle(&mut groups);
         loop {
             match common_map(&groups) {
                 Err(error) if error.is::<Unsettled>() && Instant::now() < until => {
@@ -174,6 +181,26 @@ impl Cluster {
             _ => Err(moved().into()),
         }
     }
+}
+
+/// [`common_map`] fails if one of those gets a slot after all.
+fn leave_out_idle(groups: &mut BTreeMap<Shard, (Config, Client)>) {
+    let of_member = |client: &Client| {
+        let report = fetch_report(&client.clone().with_deadline(REPORT_TIMEOUT))
+            .ok()??
+            .report;
+        Some(report).filter(|report| report.profile.standing == Standing::Member)
+    };
+    let Some(Report { map, .. }) = groups.values().find_map(|(_, client)| of_member(client)) else {
+        return;
+    };
+    groups.retain(|shard, (_, client)| {
+        let stays = map.slots_of(*shard).count() > 0 || of_member(client).is_some();
+        if !stays {
+            eprintln!("warning: shard {shard} is left out: it has no slots, and doesn't serve");
+        }
+        stays
+    });
 }
 
 fn common_map(groups: &BTreeMap<Shard, (Config, Client)>) -> Result<SlotMap> {

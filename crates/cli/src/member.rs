@@ -12,22 +12,28 @@ use anyhow::{Context, bail};
 use argh::FromArgs;
 use electrode::ClientKey;
 use electrode_client::GroupKey;
-use electrode_client::membership::{as_config, changed, check_addresses};
+use electrode_client::membership::{as_config, check_addresses};
 use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError, with_own_replicas};
-use electrode_replica::query::ask_group;
+use electrode_replica::query::{self, Health, ask_group};
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId};
 use electrode_wire::{Key, Keys};
 
+use crate::admin_request::Failure;
 use crate::arguments::{Time, USAGE, config_path};
-use crate::cluster::all_covered;
+use crate::cluster::lease::Lease;
 use crate::cluster::listing::Listing;
+use crate::cluster::{all_covered, shares_machines};
 use crate::output::conclude;
 use crate::replica::key::{credentials, group_keys};
 use groups::Groups;
 
 /// How long the replicas have to say who the members are.
 const ANSWER: Duration = Duration::from_secs(3);
+
+/// The pause between two looks at a group, and the longest wait for a quorum or for another command.
+const PAUSE: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 const NO_CLUSTER_LINES: &str = "the group is a shard of a cluster: add the `cluster` and `shard` lines to the configuration file";
 
@@ -38,8 +44,8 @@ const NO_CLUSTER_LINES: &str = "the group is a shard of a cluster: add the `clus
     name = "member",
     example = "{command_name} list\n{command_name} add HOST:PORT\n{command_name} promote INDEX\n\
                {command_name} remove INDEX\n{command_name} replace INDEX HOST:PORT",
-    note = "A new member starts as a learner: it replicates, but doesn't vote. Promote it when it has caught up. With a \
-            line `shards` a member is a machine, and all shards change.",
+    note = "A new member starts as a learner: it replicates, but doesn't vote. Promote it when it has caught up. replace does \
+            all of that, and removes the old one; start the new replica first, with a file that lists it. With a line `shards` a member is a machine, and all shards change.",
     error_code(1, "the change was refused, or timed out"),
     error_code(2, "the command line, the configuration or the key is wrong"),
     error_code(3, "the group doesn't answer")
@@ -79,6 +85,7 @@ pub(crate) fn exit_code(error: &anyhow::Error) -> u8 {
         Some(MembershipError::Silent) => 3,
         Some(MembershipError::NoKey | MembershipError::Invalid(_)) => USAGE,
         Some(_) => 1,
+        None if error.is::<Failure>() => 1,
         None => USAGE,
     }
 }
@@ -131,23 +138,41 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         ),
     };
     let (file, key) = config_and_key(&arguments.config, &arguments.group_key_file)?;
+    let (client_key, patience) = (
+        ClientKey::of_group(key.key),
+        PATIENCE.min(arguments.timeout.0),
+    );
+    let changes_shards = shares_machines(&file) && !matches!(wish, Wish::List);
+    let lease = match changes_shards {
+        true => {
+            let client = match client_key.clone() {
+                Some(key) => electrode::blocking::Client::connect_with_key(&file, key)?,
+                None => electrode::blocking::Client::connect(&file)?,
+            };
+            Lease::take(client, format!("member {}", words.join(" ")), patience)?
+        }
+        false => Lease::default(),
+    };
     let file = Listing::of(&file).config;
 
     let addresses = known_addresses(&file)?;
-    let mut groups = Vec::new();
-    for (name, config) in all_covered(&file, ClientKey::of_group(key.key).as_ref())? {
-        let addresses = if name.is_empty() {
-            addresses.clone()
-        } else {
-            known_addresses(&config)?
+    let mut groups = Groups(Vec::new(), Vec::new());
+    for (name, config) in all_covered(&file, client_key.as_ref())? {
+        let (addresses, offset) = match config.cluster.as_ref().filter(|_| !name.is_empty()) {
+            Some(cluster) => (known_addresses(&config)?, cluster.own),
+            None => (addresses.clone(), 0),
         };
         let mut group = Membership::new(&addresses, key)?;
         let epoch = group
             .settled_members(ANSWER)
             .inspect_err(|_| eprint!("{name}"))?;
-        groups.push((name, group, epoch));
+        if changes_shards {
+            await_quorum(&addresses, patience).inspect_err(|_| eprint!("{name}"))?;
+        }
+        groups.0.push((name, group, epoch));
+        groups.1.push(offset);
     }
-    let (mut groups, until) = (Groups(groups), Instant::now() + arguments.timeout.0);
+    let until = Instant::now() + arguments.timeout.0;
     let config = |groups: &Groups| config_of(groups.first(), &file);
     let lacks_cluster = || file.cluster.is_none() && is_in_cluster(&addresses);
     if matches!(wish, Wish::Add(_) | Wish::Replace(..)) && lacks_cluster() {
@@ -158,25 +183,65 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::List if arguments.as_config => return config(&groups),
         Wish::List => {}
         Wish::Add(place) => {
-            let index = groups.add_learner(place.beside(groups.first())?)?;
-            let (table, start) = (groups.table(), how_to_start(&config(&groups)?, index));
+            let address = place.beside(groups.first())?;
+            let running = running_at(address);
+            let index = groups.add_learner(address, running)?;
+            let start = match running {
+                Some(_) => format!("\nReplica {index} is a learner now. "),
+                None => how_to_start(&config(&groups)?, index),
+            };
             return Ok(format!(
-                "{table}{start}When it has caught up, give it a vote: electrode member promote {index}\n"
+                "{}{start}When it has caught up, give it a vote: electrode member promote {index}\n",
+                groups.table()
             ));
         }
-        Wish::Promote(index) => groups.change(Some(index), None, until)?,
-        Wish::Remove(index) => groups.change(None, Some(index), until)?,
+        Wish::Promote(index) => groups.change(Some(index), None, (until, &lease))?,
+        Wish::Remove(index) => groups.change(None, Some(index), (until, &lease))?,
         Wish::Replace(index, place) => {
-            changed(groups.last(), None, Some(index))?;
-            let new = groups.add_learner(place.beside(groups.first())?)?;
-            eprint!("{}", how_to_start(&config(&groups)?, new));
+            groups.expect_member(index)?;
+            let address = place.beside(groups.first())?;
+            let running = running_at(address);
+            if running == Some(index) {
+                eprintln!(
+                    "The replica at {address} has the index {index} too. It takes the old one's place once that is stopped."
+                );
+                groups.await_move(index, address, until)?;
+                return Ok(groups.table());
+            }
+            let new = groups.add_learner(address, running)?;
+            if running.is_none() {
+                eprint!("{}", how_to_start(&config(&groups)?, new));
+            }
             eprintln!(
                 "Replica {index} is removed when the new one has caught up; this command waits for that and promotes it."
             );
-            groups.change(Some(new), Some(index), until)?;
+            groups.change(Some(new), Some(index), (until, &lease))?;
         }
     }
     Ok(groups.table())
+}
+
+/// The index of a replica that was started before it was added.
+fn running_at(address: SocketAddr) -> Option<ReplicaId> {
+    let answer = query::ask(&[address], Duration::from_millis(500))
+        .ok()?
+        .pop()?;
+    Some(ReplicaId(answer.report.ok()?.index))
+}
+
+/// A change of all shards begins only if each one can commit it.
+fn await_quorum(addresses: &[SocketAddr], timeout: Duration) -> anyhow::Result<()> {
+    let until = Instant::now() + timeout;
+    loop {
+        let health = Health::of(&ask_group(addresses, Duration::from_millis(500))?);
+        match health.serves() {
+            true => return Ok(()),
+            false if Instant::now() < until => std::thread::sleep(PAUSE),
+            false => bail!(MembershipError::NotYet(format!(
+                "{health}. No shard was changed"
+            ))),
+        }
+    }
 }
 
 /// The file for these members, with the other lines of the present one.
@@ -275,6 +340,7 @@ fn table(epoch: &Epoch) -> String {
 
 #[cfg(test)]
 mod tests {
+    use electrode_client::membership::changed;
     use electrode_vr::Standing;
 
     use super::*;

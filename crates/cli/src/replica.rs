@@ -392,8 +392,9 @@ struct Checked {
 
 impl Checked {
     fn new(arguments: &Replica) -> anyhow::Result<Checked> {
+        let file = Config::load(config_path(arguments.config.clone()))?;
         let config = shards::of_shard(
-            Config::load(config_path(arguments.config.clone()))?,
+            shards::with_present_machines(file, arguments),
             &shards::machine_of(arguments),
             arguments.shard,
         )?;

@@ -2,6 +2,7 @@
 //! file (docs/operating/maintenance.md, "Backups"; docs/operating/archive.md).
 
 mod cluster;
+mod replace;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -25,6 +26,7 @@ use crate::export::write_whole;
     subcommand,
     name = "restore",
     example = "{command_name} group.backup --state-dir /var/lib/electrode\n\
+               {command_name} /var/lib/electrode-archive --state-dir /var/lib/electrode --replace\n\
                {command_name} /var/lib/electrode-archive --until 2026-05-04T13:20:00Z --rdb before.rdb",
     note = "For a new group, restore the same state for every replica, then start them. The group starts when all \
             have it. `electrode import --only-missing` adds an RDB file to a running group.",
@@ -42,6 +44,10 @@ pub(crate) struct Restore {
     /// restore into the state directory of a new replica; a cluster into shard-NUMBER below it
     #[argh(option)]
     state_dir: Option<PathBuf>,
+
+    /// with --state-dir: replace the state of a stopped replica, and keep that in the subdirectory replaced-TIME
+    #[argh(switch)]
+    replace: bool,
 
     /// write a backup file instead; for a cluster, a new directory
     #[argh(option)]
@@ -85,6 +91,15 @@ pub(crate) fn run(arguments: &Restore) -> ExitCode {
         true => eprintln!("electrode restore: {error}"),
         false => eprintln!("electrode restore: {error:#}"),
     }
+    if let Some(earlier) = archive::earlier_archives(&arguments.file)
+        .last()
+        .filter(|_| code == 1)
+    {
+        eprintln!(
+            "The moments before the last restore are in {}.",
+            earlier.display()
+        );
+    }
     ExitCode::from(code)
 }
 
@@ -110,6 +125,10 @@ impl Restore {
         ensure!(
             outputs.count() + usize::from(self.check) == 1,
             "expected either --state-dir DIRECTORY or --check, or --output FILE or --rdb FILE"
+        );
+        ensure!(
+            !self.replace || self.state_dir.is_some(),
+            "--replace needs --state-dir DIRECTORY"
         );
         ensure!(
             self.until.is_none() || self.before.is_none(),
@@ -143,6 +162,9 @@ impl Restore {
 
     fn run(&self) -> Result<()> {
         let (name, is_archive) = (self.file.display(), self.file.is_dir());
+        if self.replace && !self.has_moment() {
+            replace::await_last_moment(&self.file)?;
+        }
         if archive::is_of_cluster(&self.file) {
             return cluster::run(self);
         }
@@ -165,13 +187,24 @@ impl Restore {
         Ok(())
     }
 
+    /// Has `fill` restore into the state directory, or with `--replace` into an empty one that takes its place.
+    fn fill(&self, state_dir: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+        match self.replace {
+            true => replace::run(state_dir, fill),
+            false => fill(state_dir),
+        }
+    }
+
     fn give_to(&self, state_dir: &Path) -> Result<()> {
-        let saved = if self.file.is_dir() {
-            give(&self.state()?, state_dir)?
-        } else {
-            saved::restore(&self.file, state_dir)?
-        };
-        println!("{}: {}", self.file.display(), describe(&saved));
+        self.fill(state_dir, |directory| {
+            let saved = if self.file.is_dir() {
+                give(&self.state()?, directory)?
+            } else {
+                saved::restore(&self.file, directory)?
+            };
+            println!("{}: {}", self.file.display(), describe(&saved));
+            Ok(())
+        })?;
         println!(
             "The replica of {} starts a new group from it, once all other replicas have it too.",
             state_dir.display()

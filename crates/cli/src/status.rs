@@ -30,7 +30,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
     error_code(3, "the group can't commit writes"),
     error_code(
         5,
-        "the group serves, but the replicas' states have diverged, or it has lost writes"
+        "the group serves, but the replicas' states have diverged, it has lost writes, or a shard hasn't formed"
     )
 )]
 pub(crate) struct Status {
@@ -96,12 +96,13 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
 /// Asks once and prints the answers. Returns also whether there is still a reader.
 fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Verdict, bool)> {
     let config = Config::load(config_path(arguments.config.clone()))?;
-    let config = Listing::within(&config, patience).config;
-    let addresses = crate::member::known_addresses(&config)?;
+    let listing = Listing::within(&config, patience);
+    let config = &listing.config;
+    let addresses = crate::member::known_addresses(config)?;
     let answers = query::ask_group(&addresses, patience)?;
     let health = Health::of(&answers);
-    let groups = cluster::ask(&config, &answers, patience);
-    let verdict = Verdict::of(&health).max(cluster::verdict(&config, &groups));
+    let groups = cluster::ask(&listing, &answers, patience);
+    let verdict = Verdict::of(&health).max(cluster::verdict(config, &groups));
     let name = config.cluster.as_ref().map(|it| &it.name);
     let text = if arguments.json {
         as_json(

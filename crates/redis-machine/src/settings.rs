@@ -5,6 +5,7 @@
 
 pub mod catalog;
 pub mod disks;
+mod lease;
 pub mod ports;
 mod report;
 mod request;
@@ -46,6 +47,12 @@ pub const USERS_FILE: &str = "users";
 
 /// The name of the line `shards` among them, and of the cluster's number of shards in the state.
 pub const SHARDS: &str = "shards";
+
+/// In a report, when the file with that line was last written, in milliseconds since 1970.
+pub const SHARDS_EDITED: &str = "shards edited";
+
+/// In the state, when a command last set the number of shards.
+const RESIZED: &str = "resized";
 
 /// In a cluster, a report has the value from which a given one has changed under this name.
 #[must_use]

@@ -17,12 +17,13 @@ mod stamps;
 mod transfer;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use electrode_redis_machine::settings::catalog::{Head, shards};
 use electrode_redis_machine::{Machine, Workers};
 use electrode_store::cluster::{Amendment, CONFLICT, Cluster, Node, Op, Phase, Shard, SlotMap};
 use electrode_store::{Kv, level};
-use electrode_vr::Time;
+use electrode_vr::{Epoch, Time};
 use electrode_wire::ClientKey;
 
 pub(crate) use calls::Ticket;
@@ -64,6 +65,36 @@ impl Plan {
         };
         let has_others = plan.is_some_and(|plan| !plan.others.is_empty());
         machine.set_cluster_plan(has_others, plan.is_some_and(claims_all));
+    }
+
+    /// With a line `shards`, the plan on the machines of this group's members, which have these addresses. A file may be
+    /// older than the last change of those. Its names stay, since their addresses may change.
+    pub(crate) fn on_machines(&self, epoch: &Epoch, addresses: &[SocketAddr]) -> Option<Plan> {
+        self.shards?;
+        let written: Vec<&str> = self.addresses.split(' ').collect();
+        let places = epoch.current().map(|it| it.replica.index() + 1).max()?;
+        let line = |shard: Shard| {
+            let mut words = vec!["none".to_owned(); places];
+            for index in epoch.current().map(|member| member.replica.index()) {
+                let mut address = *addresses.get(index)?;
+                address.set_port(address.port().checked_sub(self.shard)?.checked_add(shard)?);
+                let name = (written.get(index)).filter(|word| word.parse::<SocketAddr>().is_err());
+                words[index] = match name.and_then(|word| word.rsplit_once(':')) {
+                    Some((host, _)) => format!("{host}:{}", address.port()),
+                    None => address.to_string(),
+                };
+            }
+            Some(words.join(" "))
+        };
+        let others = self
+            .others
+            .keys()
+            .map(|shard| Some((*shard, line(*shard)?)));
+        Some(Plan {
+            addresses: line(self.shard)?,
+            others: others.collect::<Option<_>>()?,
+            ..self.clone()
+        })
     }
 }
 

@@ -60,6 +60,10 @@ pub trait Files: std::fmt::Debug {
     fn read_shards(&self) -> Option<u16> {
         None
     }
+    /// When the file with that line was last written, in milliseconds since 1970.
+    fn shards_edited(&self) -> Option<u64> {
+        None
+    }
     /// Keeps these values for [`Settings::settled`] at the next start. It must not wait for a disk.
     fn settle(&self, given: &Given);
 }

@@ -72,7 +72,7 @@ pub enum SavedError {
     /// The replica belongs to a group.
     #[error(
         "{0} is the state directory of a replica that belongs to a group already. A new group \
-         needs empty directories: move it away, or name another one"
+         needs empty directories: give --replace, or name another one"
     )]
     Taken(PathBuf),
     /// The file can't be read, or the directory can't be written.

@@ -106,6 +106,9 @@ pub struct StatusReport {
     pub possible_loss_after_ms: Option<u64>,
     /// The op that records the group's latest such loss, confirmed or not.
     pub latest_loss_op: Option<u64>,
+    /// Whether the group has started from a backup or an archive.
+    #[serde(default)]
+    pub restored: bool,
     /// The absent voters that a majority waits for after such a failure. `electrode confirm-loss --without` ends the wait.
     #[serde(default)]
     pub awaited_voters: Vec<u8>,
@@ -423,7 +426,9 @@ pub struct DriverReport {
 
 impl StatusReport {
     /// Index and address of each member, in order, and whether it votes.
-    pub(crate) fn members(&self) -> Vec<(usize, SocketAddr, bool)> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn members(&self) -> Vec<(usize, SocketAddr, bool)> {
         let peers = self
             .peers
             .iter()

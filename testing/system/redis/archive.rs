@@ -95,7 +95,7 @@ impl Archive {
         file
     }
 
-    fn files(&self, prefix: &str) -> Vec<PathBuf> {
+    pub(super) fn files(&self, prefix: &str) -> Vec<PathBuf> {
         let all = fs::read_dir(self.path())
             .unwrap()
             .map(|it| it.unwrap().path());

@@ -76,20 +76,22 @@ fn restore_a_production_group() {
     );
     let run = |commands: &str| {
         // The test stops and starts the processes itself.
-        let commands = manual::replaced(commands, "systemctl ", ": ");
+        let commands = commands.replace("systemctl ", ": ");
         let output = manual::shell(&commands, scratch).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
-    for replica in 0..3 {
+    let written = "/var/lib/private/electrode-archive";
+    run(&manual::replaced(&blocks[1], written, &archive.path()));
+    for (replica, source) in [&*archive.path(), "latest.backup", "latest.backup"]
+        .into_iter()
+        .enumerate()
+    {
+        let commands = manual::replaced(&blocks[0], "$SOURCE", source);
+        let state_dir = group.state_dir(replica).display().to_string();
         run(&manual::replaced(
-            &blocks[0],
-            "/var/lib/private/electrode-archive",
-            &archive.path(),
-        ));
-        run(&manual::replaced(
-            &blocks[1],
+            &commands,
             "/var/lib/private/electrode",
-            group.state_dir(replica).to_str().unwrap(),
+            &state_dir,
         ));
     }
     group.start_all().unwrap();
@@ -107,4 +109,8 @@ fn restore_a_production_group() {
         1,
         "needs a new directory",
     );
+    archive
+        .start(&group, &["--renew"])
+        .wait_printed("a new archive begins", 1);
+    assert_eq!(archive.files("replaced-").len(), 1);
 }

@@ -110,6 +110,8 @@ const GATE: &[&str] = &[
     "cli/system::redis::cluster::chaos::",
     "cli/system::redis::cluster::command::",
     "cli/system::redis::cluster::data::",
+    "cli/system::redis::cluster::machines::mistakes::",
+    "cli/system::redis::cluster::machines::operator::",
     "cli/system::redis::cluster::machines::resizing::",
     "cli/system::redis::cluster::membership::",
     "cli/system::redis::footprint::a_",

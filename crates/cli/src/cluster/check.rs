@@ -7,11 +7,13 @@ use std::time::Instant;
 
 use anyhow::Result;
 use electrode_redis_machine::settings::catalog::LIMITS;
+use electrode_replica::query::Health;
 use electrode_store::cluster::{CONFLICT, Cluster, Shard, SlotMap, Survey};
 use electrode_store::slot::SLOTS;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::RETRY;
+use super::listing::{self, ask, idle_remedy};
 use super::settings::Settings;
 use super::shards::Shards;
 use crate::admin_request::Failure;
@@ -145,9 +147,30 @@ pub(super) fn refuse(problems: &[String]) -> Result<(), Failure> {
     }
 }
 
+/// Fails if one of these shards reports that writes may be lost. The report would go with the shard.
+pub(super) fn refuse_unconfirmed_loss(
+    shards: &Shards,
+    leaving: impl IntoIterator<Item = Shard>,
+) -> Result<(), Failure> {
+    let reports = leaving.into_iter().filter_map(|shard| {
+        let health = Health::of(&ask(&shards.config.of_shard(shard)?, listing::TIMEOUT));
+        (health.serves() && !health.is_healthy())
+            .then(|| format!("shard {shard} can't leave before its loss is confirmed: {health}"))
+    });
+    refuse(&reports.collect::<Vec<_>>())
+}
+
 /// `electrode cluster check`.
-pub(super) fn run(shards: &Shards) -> Result<String> {
-    let (state, problems) = State::settled(shards)?;
+pub(super) fn run(connect: impl Fn() -> Result<Shards>) -> Result<String> {
+    let (began, mut shards) = (Instant::now(), connect()?);
+    while !shards.idle.is_empty() && began.elapsed() < shards.timeout {
+        thread::sleep(RETRY);
+        shards = connect()?;
+    }
+    let shards = &shards;
+    let (state, mut problems) = State::settled(shards)?;
+    let idle = shards.idle.iter();
+    problems.extend(idle.map(|shard| format!("shard {shard}: {}", idle_remedy(*shard))));
     crate::output::print(state.table().as_bytes())?;
     refuse(&problems)?;
     let mut text = String::from("\n");

@@ -9,11 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use argh::FromArgs;
 use electrode_store::cluster::Shard;
 
+use super::lease::Lease;
 use super::moving::{self, Options};
 use super::plan::Goal;
 use super::resize::Resizing;
 use super::shards::Shards;
-use super::{amend, catalog, check, memory, shares_machines};
+use super::{all_of, amend, catalog, check, memory, shares_machines};
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
 
@@ -26,7 +27,7 @@ use crate::arguments::Time;
                {command_name} resize COUNT\n{command_name} remove SHARD...\n{command_name} take-over\n\
                {command_name} share [SHARD]\n{command_name} accept-loss SHARD\n{command_name} config SHARD",
     note = "add gives shards an equal share of the slots, drain takes all of theirs, and rebalance evens out the shards \
-            that have some. Clients are served meanwhile. Run one command at a time, and repeat it after an interruption. \
+            that have some. Clients are served meanwhile. A second command waits for the first. After an interruption, repeat the command or give any other. \
             With a line `shards`, add also starts new shards on all machines, remove drains and stops the last ones, and resize \
             does either. take-over lets users, functions and settings change while the shard that orders them is down. \
             share makes users, functions and settings those of the whole cluster, starting with SHARD's. accept-loss ends \
@@ -87,11 +88,6 @@ fn act(arguments: &Command) -> Result<String> {
         key_file: &None,
         timeout: arguments.timeout.0,
     };
-    let options = Options {
-        only_plans: arguments.plan,
-        keeps_settings: arguments.keep_settings,
-        bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
-    };
     let memory_limit = arguments.memory_limit.as_deref();
     let memory_limit = memory_limit.map(memory::parse_limit).transpose()?;
     ensure!(
@@ -100,40 +96,69 @@ fn act(arguments: &Command) -> Result<String> {
                 && shares_machines(&group.load()?),
         "--memory-limit is for add, remove and resize with a line `shards`: use `electrode config set memory-limit`"
     );
-    let (connect, resizing) = (
-        || Shards::connect(&group),
-        || Resizing::new(&group, &options, memory_limit),
-    );
-    let goal = match words[..] {
-        ["check"] => return check::run(&connect()?),
-        ["add", ref shards @ ..] if !shards.is_empty() => Goal::Add(numbers(shards)?),
-        ["drain", ref shards @ ..] if !shards.is_empty() => Goal::Drain(numbers(shards)?),
+    let (connect, plans) = (|| Shards::connect(&group), arguments.plan);
+    let options = || {
+        anyhow::Ok(Options {
+            only_plans: plans,
+            keeps_settings: arguments.keep_settings,
+            bytes_per_second: arguments.rate_mib.map(|rate| rate * f64::from(1 << 20)),
+            lease: match plans {
+                true => Lease::default(),
+                false => lease(&group, &words)?,
+            },
+        })
+    };
+    let resizing = || Resizing::new(&group, options, memory_limit);
+    let move_slots =
+        |goal: &Goal| options().and_then(|it| moving::run(&connect()?, goal, &[], &it));
+    match words[..] {
+        ["check"] => check::run(connect),
+        ["add", ref shards @ ..] if !shards.is_empty() => {
+            match (numbers(shards)?, shares_machines(&group.load()?)) {
+                (named, true) => resizing()?.add(named),
+                (named, false) => move_slots(&Goal::add(named)),
+            }
+        }
+        ["drain", ref shards @ ..] if !shards.is_empty() => {
+            let goal = Goal::drain(numbers(shards)?);
+            let mut text = move_slots(&goal)?;
+            if !plans && shares_machines(&group.load()?) {
+                text.extend(goal.drained.iter().map(|shard| {
+                    format!("Shard {shard} has no slots. `electrode cluster remove` stops the last shards.\n")
+                }));
+            }
+            Ok(text)
+        }
         ["remove", ref shards @ ..] if !shards.is_empty() => {
-            return numbers(shards).and_then(|named| resizing()?.remove(&named));
+            numbers(shards).and_then(|named| resizing()?.remove(&named))
         }
         ["resize", count] => {
             let count = count
                 .parse()
                 .ok()
                 .with_context(|| format!("{count}: expected a number of shards"))?;
-            return resizing()?.resize(count);
+            resizing()?.resize(count)
         }
-        ["take-over"] => return catalog::take_over(&connect()?, arguments.plan),
-        ["rebalance"] => Goal::Rebalance,
-        ["share"] => return amend::share(&connect()?, None, arguments.plan),
-        ["share", shard] => return amend::share(&connect()?, Some(number(shard)?), arguments.plan),
-        ["accept-loss", shard] => {
-            return amend::accept_loss(&connect()?, number(shard)?, arguments.plan);
-        }
-        ["config", shard] => return file_of(&connect()?, number(shard)?),
+        ["take-over"] => catalog::take_over(&connect()?, plans),
+        ["rebalance"] => move_slots(&Goal::rebalance()),
+        ["share"] => amend::share(&connect()?, None, plans),
+        ["share", shard] => amend::share(&connect()?, Some(number(shard)?), plans),
+        ["accept-loss", shard] => amend::accept_loss(&connect()?, number(shard)?, plans),
+        ["config", shard] => file_of(&connect()?, number(shard)?),
         _ => bail!(
             "expected check, add SHARD..., remove SHARD..., resize COUNT, drain SHARD..., rebalance, take-over, share [SHARD], accept-loss SHARD or config SHARD"
         ),
-    };
-    match goal {
-        Goal::Add(named) if shares_machines(&group.load()?) => resizing()?.add(named),
-        goal => moving::run(&connect()?, &goal, &[], &options),
     }
+}
+
+fn lease(group: &Group<'_>, words: &[&str]) -> Result<Lease> {
+    let mut first = group.load()?;
+    if !shares_machines(&first) {
+        let shards = Shards::connect(group)?;
+        first = all_of(&shards.config).next().map_or(first, |it| it.1);
+    }
+    let line = format!("cluster {}", words.join(" "));
+    Lease::take(group.connect_to(&first)?, line, group.timeout)
 }
 
 fn file_of(shards: &Shards, shard: Shard) -> Result<String> {

@@ -1,10 +1,14 @@
-//! The shards of a line `shards`, as the cluster lists them. The file has only the number to start with. This uses status
-//! requests, so it needs no key.
+//! The shards and machines of a line `shards`, as the cluster lists them. The machines are the members of shard 0. The file
+//! has only the number to start with, and helps to find the cluster. This uses status requests, so it needs no key.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::thread;
 use std::time::Duration;
 
 use electrode::Config;
-use electrode_config::with_shards;
+use electrode_config::{with_machines, with_shards};
+use electrode_replica::ClusterReport;
 use electrode_replica::query::{Answer, Health, ask_group};
 use electrode_store::cluster::Shard;
 
@@ -30,9 +34,59 @@ pub(crate) enum Source {
 }
 
 pub(crate) struct Listing {
-    /// The file with the cluster's number.
+    /// The file with the cluster's number and machines.
     pub(crate) config: Config,
     pub(crate) source: Source,
+    /// The shards that have no slots, and don't serve. Only a catalog tells.
+    pub(crate) idle: BTreeMap<Shard, Idle>,
+}
+
+pub(crate) struct Idle {
+    /// Whether the cluster knows no group under its number: none has formed, or the others have forgotten it.
+    pub(crate) is_unformed: bool,
+    pub(crate) answers: Vec<Answer>,
+}
+
+/// Index and address of each replica that was asked.
+pub(crate) fn members(answers: &[Answer]) -> Vec<(usize, SocketAddr)> {
+    let each = answers.iter();
+    each.filter_map(|answer| Some((answer.index, answer.address.parse().ok()?)))
+        .collect()
+}
+
+/// What the most recent replica among these reports of its cluster.
+pub(crate) fn latest(answers: &[Answer]) -> Option<&ClusterReport> {
+    let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
+    let latest = reports.max_by_key(|it| (it.epoch, it.view, it.role == "primary"));
+    latest?.cluster.as_ref()
+}
+
+/// Asks the shards to which this report gives no slots.
+fn idle(config: &Config, report: &ClusterReport, timeout: Duration) -> BTreeMap<Shard, Idle> {
+    let listed = |shard: Shard| report.shards.iter().find(|other| other.shard == shard);
+    // A report with too many shards lists none.
+    let count = shard_count(config).filter(|_| !report.shards.is_empty());
+    let empty =
+        (0..count.unwrap_or(0)).filter(|shard| listed(*shard).is_none_or(|it| it.slots == 0));
+    let look = |shard: Shard| {
+        let answers = ask(&config.of_shard(shard)?, timeout);
+        let is_unformed = listed(shard).is_none();
+        (!Health::of(&answers).serves()).then_some((
+            shard,
+            Idle {
+                is_unformed,
+                answers,
+            },
+        ))
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = empty
+            .map(|shard| scope.spawn(move || look(shard)))
+            .collect();
+        let each = threads.into_iter();
+        each.filter_map(|thread| thread.join().expect("it doesn't panic"))
+            .collect()
+    })
 }
 
 /// The status of a group's replicas; none if they can't be asked.
@@ -43,23 +97,11 @@ pub(crate) fn ask(config: &Config, timeout: Duration) -> Vec<Answer> {
         .unwrap_or_default()
 }
 
-fn count_at(file: &Config, shard: Shard, timeout: Duration) -> Option<(Shard, Source)> {
-    // The cluster may have grown beyond the file, whose shards may all be down.
-    let grown = with_shards(file, shard_count(file)?.max(shard + 1)).ok()?;
-    let answers = ask(&grown.of_shard(shard)?, timeout);
-    let reports = answers
-        .iter()
-        .filter_map(|answer| answer.report.as_ref().ok());
-    let is_converting = shard == 0
-        && reports
-            .clone()
-            .any(|report| report.is_ready() && report.cluster.is_none());
-    let latest =
-        reports.max_by_key(|report| (report.epoch, report.view, report.role == "primary"))?;
+fn count_at(file: &Config, shard: Shard, answers: &[Answer]) -> Option<(Shard, Source)> {
+    let mut reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
+    let is_converting = shard == 0 && reports.any(|it| it.is_ready() && it.cluster.is_none());
     let name = &file.cluster.as_ref()?.name;
-    let Some(cluster) = latest
-        .cluster
-        .as_ref()
+    let Some(cluster) = latest(answers)
         .filter(|cluster| cluster.joined && (&cluster.name, cluster.shard) == (name, shard))
     else {
         return is_converting.then_some((1, Source::Replica));
@@ -69,9 +111,7 @@ fn count_at(file: &Config, shard: Shard, timeout: Duration) -> Option<(Shard, So
         .take_while(|(count, other)| other.shard + 1 == *count);
     match (
         cluster.catalog_owner,
-        cluster
-            .shard_count
-            .filter(|_| Health::of(&answers).serves()),
+        cluster.shard_count.filter(|_| Health::of(answers).serves()),
     ) {
         (Some(_), Some(count)) => Some((count, Source::Catalog(shard))),
         (Some(_), None) => Some((known.last()?.0, Source::Replica)),
@@ -90,18 +130,39 @@ impl Listing {
         let mut listing = Listing {
             config: file.clone(),
             source: Source::File,
+            idle: BTreeMap::new(),
         };
-        for shard in (0..ASKED).filter(|_| shard_count(file).is_some()) {
-            if let Some((count, source)) = count_at(&listing.config, shard, timeout)
+        for shard in 0..ASKED {
+            // The cluster may have grown beyond the file, whose shards may all be down.
+            let grown = (listing.count()).and_then(|it| with_shards(file, it.max(shard + 1)).ok());
+            let Some(group) = grown.and_then(|grown| grown.of_shard(shard)) else {
+                break;
+            };
+            let answers = ask(&group, timeout);
+            if let Some((count, source)) = count_at(&listing.config, shard, &answers)
                 && let Ok(config) = with_shards(file, count)
             {
-                listing = Listing { config, source };
+                (listing.config, listing.source) = (config, source);
             }
-            if matches!(listing.source, Source::Catalog(_) | Source::NoCatalog) {
-                break;
+            if listing.source == Source::Catalog(0)
+                && let Ok(config) = with_machines(&listing.config, &members(&answers))
+            {
+                listing.config = config;
+            }
+            match (listing.source, latest(&answers)) {
+                (Source::Catalog(_), Some(report)) => {
+                    listing.idle = idle(&listing.config, report, timeout);
+                    break;
+                }
+                (Source::NoCatalog, _) => break,
+                _ => {}
             }
         }
         listing
+    }
+
+    pub(crate) fn is_unformed(&self, shard: Shard) -> bool {
+        self.idle.get(&shard).is_some_and(|idle| idle.is_unformed)
     }
 
     pub(crate) fn count(&self) -> Option<Shard> {
@@ -115,4 +176,12 @@ impl Listing {
             _ => self.config,
         }
     }
+}
+
+/// What an operator can do about a shard that has no slots, and doesn't serve.
+pub(crate) fn idle_remedy(shard: Shard) -> String {
+    format!(
+        "it has no slots, and doesn't serve. When all machines are up, `electrode cluster add {shard}` gives it some; `electrode \
+         cluster resize {shard}` removes it, with all later shards"
+    )
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::fmt::Write as _;
 use std::io::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use electrode_store::error_kind::without_generic_code;
 use electrode_store::slot::SLOTS;
 use indicatif::HumanBytes;
 
-use super::check::{State, refuse};
+use super::check::{State, refuse, refuse_unconfirmed_loss};
+use super::lease::Lease;
 use super::plan::{Goal, Transfer, plan, ranges};
 use super::settings::Settings;
 use super::shards::Shards;
@@ -31,6 +33,7 @@ pub(super) struct Options {
     pub(super) only_plans: bool,
     pub(super) keeps_settings: bool,
     pub(super) bytes_per_second: Option<f64>,
+    pub(super) lease: Lease,
 }
 
 /// Prints a line. The moves go on if nobody reads it.
@@ -45,17 +48,17 @@ pub(super) fn run(
     absent: &[Shard],
     options: &Options,
 ) -> Result<String> {
-    if let Goal::Add(named) | Goal::Drain(named) = goal {
-        named.iter().try_for_each(|shard| shards.expect(*shard))?;
+    let filled = goal.filled.clone().unwrap_or_default();
+    (filled.iter().chain(&goal.drained)).try_for_each(|shard| shards.expect(*shard))?;
+    refuse_unconfirmed_loss(shards, goal.drained.iter().copied())?;
+    let mut new = absent.to_vec();
+    if !filled.is_empty() {
+        new.extend(amend::introduce(
+            &shards.without(absent),
+            &filled,
+            options.only_plans,
+        )?);
     }
-    let new = match goal {
-        Goal::Add(named) => [
-            &amend::introduce(&shards.without(absent), named, options.only_plans)?,
-            absent,
-        ]
-        .concat(),
-        _ => Vec::new(),
-    };
     let state = at_rest(&shards.without(if options.only_plans { &new } else { &[] }))?;
     let map = state.map().context("no shard has joined")?;
     let transfers = plan(goal, &map, &shards.numbers().collect())?;
@@ -90,15 +93,10 @@ pub(super) fn run(
         due: Instant::now(),
     };
     for transfer in &transfers {
-        progress.carry_out(
-            shards,
-            transfer,
-            slot_bytes(transfer.source),
-            options.bytes_per_second,
-        )?;
+        progress.carry_out(shards, transfer, slot_bytes(transfer.source), options)?;
     }
     progress.confirm(shards)?;
-    if matches!(goal, Goal::Drain(_)) && !options.only_plans {
+    if !goal.drained.is_empty() && !options.only_plans {
         catalog::at_owner(shards, None)?;
     }
     Ok(progress.summary(shards, goal))
@@ -126,8 +124,9 @@ impl Progress {
         shards: &Shards,
         transfer: &Transfer,
         slot_bytes: f64,
-        rate: Option<f64>,
+        options: &Options,
     ) -> Result<()> {
+        let rate = options.bytes_per_second;
         let move_bytes = rate.map_or(MOVE_BYTES, |rate| rate.min(MOVE_BYTES));
         let at_once = ((move_bytes / slot_bytes) as usize).clamp(1, MOVE_SLOTS);
         // From the end, so that the source keeps adjacent slots.
@@ -135,6 +134,7 @@ impl Progress {
             thread::sleep(self.due.saturating_duration_since(Instant::now()));
             let seconds = rate.map_or(0.0, |rate| slot_bytes * part.len() as f64 / rate);
             self.due = Instant::now() + Duration::from_secs_f64(seconds);
+            options.lease.confirm()?;
             self.confirm(shards)?;
             move_slots(shards, transfer.source, transfer.target, &ranges(part))?;
             for slot in part {
@@ -164,24 +164,40 @@ impl Progress {
     }
 
     fn summary(&self, shards: &Shards, goal: &Goal) -> String {
-        let empty = shards
-            .numbers()
-            .filter(|shard| !self.owners.contains(shard));
-        let lines = empty.map(|shard| match goal {
-            Goal::Drain(drained) if drained.contains(&shard) && shares_machines(&shards.config) => {
-                format!("Shard {shard} has no slots. `electrode cluster remove` stops the last shards.\n")
-            }
-            Goal::Drain(drained) if drained.contains(&shard) => {
-                format!("Shard {shard} has no slots. Stop it, and remove its line from the files that have one.\n")
-            }
-            _ => format!("Shard {shard} has no slots: `electrode cluster add {shard}` gives it some.\n"),
-        });
-        let first = if self.moved == 0 {
+        let mut text = String::from(if self.moved == 0 {
             "No slot has to move.\n"
         } else {
             ""
-        };
-        first.to_owned() + &lines.collect::<String>()
+        });
+        let mut shares = Vec::new();
+        for shard in shards.numbers() {
+            let is_drained = goal.drained.contains(&shard);
+            match self.owners.iter().filter(|owner| **owner == shard).count() {
+                0 if is_drained && shares_machines(&shards.config) => {}
+                0 if is_drained => {
+                    let _ = writeln!(
+                        text,
+                        "Shard {shard} has no slots. Stop it, and remove its line from the files that have one."
+                    );
+                }
+                0 => {
+                    let _ = writeln!(
+                        text,
+                        "Shard {shard} has no slots: `electrode cluster add {shard}` gives it some."
+                    );
+                }
+                count => shares.push(count),
+            }
+        }
+        if let Some((least, most)) = shares.iter().min().zip(shares.iter().max())
+            && most - least > 1 + least / 10
+        {
+            let _ = writeln!(
+                text,
+                "The shards have {least} to {most} slots: `electrode cluster rebalance` evens that out."
+            );
+        }
+        text
     }
 }
 

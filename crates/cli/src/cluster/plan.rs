@@ -6,15 +6,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, ensure};
 use electrode_store::cluster::{Ranges, Shard, SlotMap};
 
-/// What an operator asks for.
-#[derive(Debug)]
-pub(super) enum Goal {
-    /// These shards get an equal share.
-    Add(BTreeSet<Shard>),
+/// What an operator asks for. If both sets are empty, no slot moves.
+#[derive(Debug, Default)]
+pub(super) struct Goal {
+    /// These shards get an equal share. `None`: those that have slots, since an empty one may have been drained.
+    pub(super) filled: Option<BTreeSet<Shard>>,
     /// These give up all their slots.
-    Drain(BTreeSet<Shard>),
-    /// The shards that have slots get equal shares. An empty one may have been drained.
-    Rebalance,
+    pub(super) drained: BTreeSet<Shard>,
+}
+
+impl Goal {
+    pub(super) fn add(filled: BTreeSet<Shard>) -> Goal {
+        Goal {
+            filled: Some(filled),
+            ..Goal::default()
+        }
+    }
+
+    pub(super) fn drain(drained: BTreeSet<Shard>) -> Goal {
+        Goal {
+            filled: Some(BTreeSet::new()),
+            drained,
+        }
+    }
+
+    pub(super) fn rebalance() -> Goal {
+        Goal::default()
+    }
 }
 
 /// Slots that go from one shard to another.
@@ -39,38 +57,30 @@ pub(super) fn plan(goal: &Goal, map: &SlotMap, shards: &BTreeSet<Shard>) -> Resu
         .copied()
         .filter(|shard| counts[shard] > 0)
         .collect();
-    let (sources, targets) = match goal {
-        Goal::Drain(drained) if drained.is_empty() => return Ok(Vec::new()),
-        Goal::Add(added) => (&serving | added, added.clone()),
-        Goal::Drain(drained) if serving.is_subset(drained) => (drained.clone(), shards - drained),
-        Goal::Drain(drained) => (drained.clone(), &serving - drained),
-        Goal::Rebalance => (serving.clone(), serving),
-    };
+    let (filled, drained) = (
+        goal.filled.as_ref().unwrap_or(&serving),
+        &goal.drained & shards,
+    );
+    let mut staying = &(&serving | filled) - &drained;
+    if staying.is_empty() {
+        staying = shards - &drained;
+    }
     ensure!(
-        !targets.is_empty(),
+        !staying.is_empty(),
         "no other shard could take the slots: add one first"
     );
 
     let mut amounts: BTreeMap<(Shard, Shard), usize> = BTreeMap::new();
-    loop {
-        let source = sources
-            .iter()
-            .max_by_key(|shard| (counts[shard], Reverse(**shard)));
-        let target = targets.iter().min_by_key(|shard| counts[shard]);
-        let (source, target) = (
-            *source.expect("a goal names a shard"),
-            *target.expect("checked above"),
-        );
-        let keeps = match goal {
-            Goal::Drain(_) => 0,
-            _ => counts[&target] + 1,
-        };
-        if counts[&source] <= keeps {
-            break;
+    // A source keeps one slot more than its target, unless it is drained.
+    for (sources, targets, keeps_share) in [(&drained, &staying, false), (&staying, filled, true)] {
+        while let Some(&source) = (sources.iter()).max_by_key(|it| (counts[it], Reverse(**it)))
+            && let Some(&target) = targets.iter().min_by_key(|shard| counts[shard])
+            && counts[&source] > if keeps_share { counts[&target] + 1 } else { 0 }
+        {
+            counts.entry(source).and_modify(|count| *count -= 1);
+            counts.entry(target).and_modify(|count| *count += 1);
+            *amounts.entry((source, target)).or_default() += 1;
         }
-        counts.entry(source).and_modify(|count| *count -= 1);
-        counts.entry(target).and_modify(|count| *count += 1);
-        *amounts.entry((source, target)).or_default() += 1;
     }
     let transfers = amounts.into_iter().map(|((source, target), amount)| {
         let own = slots.entry(source).or_default();
@@ -139,7 +149,7 @@ mod tests {
                     .collect()
             };
 
-            let even: Vec<usize> = counts(&after(&Goal::Rebalance, &map, &shards));
+            let even: Vec<usize> = counts(&after(&Goal::rebalance(), &map, &shards));
             let most = *even.iter().max().unwrap();
             assert!(
                 even.iter().all(|count| *count == 0 || count + 1 >= most),
@@ -147,22 +157,36 @@ mod tests {
             );
             assert_eq!(even[usize::from(serving)..], [0, 0]);
 
-            let grown: Vec<usize> = counts(&after(&Goal::Add([serving].into()), &map, &shards));
+            let grown: Vec<usize> = counts(&after(&Goal::add([serving].into()), &map, &shards));
             assert!(
                 grown[usize::from(serving)] + 1 >= *grown.iter().max().unwrap(),
                 "{grown:?}"
             );
             assert_eq!(grown.last(), Some(&0));
 
-            let drained: Vec<usize> = counts(&after(&Goal::Drain([0].into()), &map, &shards));
+            let drained: Vec<usize> = counts(&after(&Goal::drain([0].into()), &map, &shards));
             assert_eq!((drained[0], drained.last() == Some(&0)), (0, serving > 1));
+
+            let count = 1 + (random.next() % u64::from(serving + 2)) as u16;
+            let resize = Goal {
+                filled: Some((0..count).collect()),
+                drained: (count..serving + 2).collect(),
+            };
+            let resized: Vec<usize> = counts(&after(&resize, &map, &shards));
+            let share = usize::from(SLOTS / count);
+            let (staying, leaving) = resized.split_at(count.into());
+            assert!(
+                staying.iter().all(|it| (share..=share + 1).contains(it)),
+                "{resized:?}"
+            );
+            assert_eq!(leaving.iter().sum::<usize>(), 0);
         }
     }
 
     #[test]
     fn the_last_shard_is_not_drained() {
         let error = plan(
-            &Goal::Drain([0].into()),
+            &Goal::drain([0].into()),
             &SlotMap::first(|_| 0),
             &[0].into(),
         )

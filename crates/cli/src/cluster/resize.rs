@@ -1,20 +1,21 @@
 //! Adds and removes the shards of a line `shards`. The command changes their number in the catalog, and each machine's
-//! supervisor follows that. Every step checks the present state, so the command can be repeated.
+//! supervisor follows that. A command names a goal, and works out its steps from the present state. So any command can
+//! follow one that was interrupted.
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Error, Result, ensure};
 use electrode::Config;
 use electrode_config::{MOST_PER_MACHINE, with_shards};
 use electrode_redis_machine::settings::catalog::Action;
-use electrode_replica::query::Answer;
+use electrode_replica::query::{Answer, Health};
 use electrode_store::cluster::{Op, Shard};
 
 use super::catalog::{NO_CATALOG, at_owner};
-use super::check::{State, refuse};
-use super::listing::{self, Listing, Source, ask};
+use super::check::{State, refuse, refuse_unconfirmed_loss};
+use super::listing::{self, Listing, Source, ask, latest};
 use super::memory::Memory;
 use super::moving::{self, Options, report};
 use super::plan::Goal;
@@ -27,7 +28,7 @@ const FOR_PROCESSES: u32 = 6;
 
 pub(super) struct Resizing<'a> {
     group: &'a Group<'a>,
-    options: &'a Options,
+    options: Options,
     listing: Listing,
     /// The present number of shards.
     present: Shard,
@@ -36,16 +37,18 @@ pub(super) struct Resizing<'a> {
 }
 
 impl<'a> Resizing<'a> {
+    /// `options` waits for other commands to end.
     pub(super) fn new(
         group: &'a Group<'a>,
-        options: &'a Options,
+        options: impl FnOnce() -> Result<Options>,
         memory_limit: Option<u64>,
     ) -> Result<Resizing<'a>> {
-        let (file, until) = (group.load()?, Instant::now() + group.timeout);
+        let file = group.load()?;
         ensure!(
             shares_machines(&file),
             "this needs a line `shards` in the configuration. For separate groups use `add` and `drain`"
         );
+        let (options, until) = (options()?, Instant::now() + group.timeout);
         loop {
             let listing = Listing::of(&file);
             if let (Source::Catalog(_) | Source::NoCatalog, Some(present)) =
@@ -67,39 +70,44 @@ impl<'a> Resizing<'a> {
     /// `electrode cluster resize`.
     pub(super) fn resize(&self, count: Shard) -> Result<String> {
         self.config_for(count)?;
-        match count < self.present {
-            true => self.shrink(count),
-            false => self.grow(count, (0..count).collect()),
-        }
+        self.reach(&self.connect()?, count, (0..count).collect())
     }
 
     /// `electrode cluster add`.
     pub(super) fn add(&self, named: BTreeSet<Shard>) -> Result<String> {
-        let (present, shards) = (self.present, Shards::connect(self.group)?);
-        let is_separate =
-            |shard: &Shard| shards.expect(*shard).is_ok() && !self.is_local(&shards, *shard);
-        let new: Vec<_> = named
-            .range(present..)
-            .copied()
-            .filter(|shard| !is_separate(shard))
+        let (present, shards) = (self.present, self.connect()?);
+        // A known shard beyond the line `shards` is a separate group.
+        let new: Vec<_> = (named.range(present..).copied())
+            .filter(|shard| shards.expect(*shard).is_err())
             .collect();
         let count = present + Shard::try_from(new.len())?;
         ensure!(
             new.into_iter().eq(present..count),
             "the cluster has {present} shards, counted from 0: the next one is {present}"
         );
-        self.grow(count, named)
+        self.reach(&shards, count, named)
     }
 
     /// `electrode cluster remove`.
     pub(super) fn remove(&self, named: &BTreeSet<Shard>) -> Result<String> {
         let (present, count) = (self.present, named.first().copied().unwrap_or(0));
+        // A repeated command names shards that are gone.
+        let end = if count == present {
+            Shard::MAX
+        } else {
+            present
+        };
+        let is_last = named.iter().copied().eq((count..end).take(named.len()));
         ensure!(
-            (1..=present).contains(&count)
-                && (count == present || named.iter().copied().eq(count..present)),
+            (1..=present).contains(&count) && is_last && named.last() >= Some(&(present - 1)),
             "the cluster has {present} shards, counted from 0. Only the last ones can be removed, and shard 0 stays; `drain` empties any"
         );
-        self.shrink(count)
+        self.expect_catalog()?;
+        self.reach(&self.connect()?, count, BTreeSet::new())
+    }
+
+    fn connect(&self) -> Result<Shards> {
+        Shards::of(&self.listing, self.group)
     }
 
     fn config_for(&self, count: Shard) -> Result<Config> {
@@ -112,17 +120,6 @@ impl<'a> Resizing<'a> {
 
     fn config_of(&self, shard: Shard) -> Option<Config> {
         self.config_for(shard.checked_add(1)?).ok()?.of_shard(shard)
-    }
-
-    /// Whether a shard of the cluster runs on the machines of the file.
-    fn is_local(&self, shards: &Shards, shard: Shard) -> bool {
-        let both = self.config_of(shard).zip(shards.config.of_shard(shard));
-        both.is_some_and(|(local, listed)| {
-            local
-                .replicas
-                .iter()
-                .any(|replica| !replica.is_none() && listed.replicas.contains(replica))
-        })
     }
 
     fn status(&self, shard: Shard) -> Vec<Answer> {
@@ -150,40 +147,23 @@ impl<'a> Resizing<'a> {
         Ok(())
     }
 
-    /// A new group starts only with all replicas of the machines' files, and needs its ports on each.
-    fn check_machines(&self, shards: &Shards, count: Shard) -> Result<()> {
+    /// A new group starts only with all machines, and needs its ports on each.
+    fn check_machines(&self, count: Shard) -> Result<()> {
         self.wait(1, || {
-            let (answers, state) = (self.status(0), shards.survey(0)?.cluster);
-            for Answer { index, report, votes, .. } in &answers {
+            for Answer { index, report, votes, .. } in &self.status(0) {
                 let cluster = report.as_ref().ok().and_then(|report| report.cluster.as_ref());
                 let most = cluster.and_then(|cluster| cluster.most_shards);
                 let Some(most) = most.filter(|_| *votes) else {
-                    return Ok(Some(format!("a new shard needs every machine, and machine {index} is down, is a learner, or runs without the line `shards`")));
+                    return Ok(Some(format!("a new shard needs every machine, and machine {index} is down, is a learner, or runs without the line `shards`: start it, or use `electrode member` to promote or remove it")));
                 };
                 ensure!(count <= most, Failure::Refused(format!("the ports of machine {index} suffice for {most} shards: move them further apart")));
                 // A shard that is being removed has its ports for a moment longer.
                 let blocked = cluster.and_then(|cluster| cluster.blocked_shard.zip(cluster.blocked_port));
-                if let Some((shard, port)) = blocked.filter(|(shard, _)| *shard < count) {
+                if let Some((shard, port)) = blocked.filter(|(shard, _)| (self.present..count).contains(shard)) {
                     return Ok(Some(format!("shard {shard} needs the port {port}, which is in use on machine {index}: free it, or move the replicas' ports. Nothing was changed")));
                 }
             }
-            let listed = state.as_ref().and_then(|state| state.details.addresses.get(&0)).into_iter().flat_map(|line| line.split(' '));
-            let listed = listed.enumerate().filter(|(_, replica)| *replica != "none").map(|(index, _)| index);
-            let is_outdated = listed.collect::<BTreeSet<_>>() != answers.iter().map(|answer| answer.index).collect();
-            Ok(is_outdated.then(|| "the members have changed: first give each machine the file of `electrode member list --as-config`".into()))
-        })?;
-        self.wait(1, || {
-            let replies: BTreeSet<_> = self
-                .status(self.present)
-                .iter()
-                .map(|answer| answer.report.is_ok())
-                .collect();
-            Ok((replies.len() > 1).then(|| {
-                format!(
-                    "some machines still run an earlier shard {}: see their logs",
-                    self.present
-                )
-            }))
+            Ok(None)
         })
     }
 
@@ -203,96 +183,140 @@ impl<'a> Resizing<'a> {
         Ok(Some(memory).filter(|_| !self.options.only_plans))
     }
 
-    fn grow(&self, count: Shard, targets: BTreeSet<Shard>) -> Result<String> {
-        let (present, config, old) = (
-            self.present,
-            self.config_for(count)?,
-            Shards::connect(self.group)?,
-        );
-        // A raised line `shards` may have added more meanwhile.
-        let stored = || anyhow::Ok(old.report(0)?.and_then(|first| first.summary?.shards));
-        let removed = stored()?.map_or(Vec::new(), |stored| {
-            self.local_from(&old, count.max(stored))
-        });
-        let new: Vec<_> = (present..count).collect();
-        let shards = old.with(&config, self.group)?.without(&removed);
-        let staying = shards.without(&new);
-        if count > present {
+    /// Gives the cluster so many shards, and the `filled` ones equal shares of the slots.
+    fn reach(&self, old: &Shards, count: Shard, filled: BTreeSet<Shard>) -> Result<String> {
+        let (present, options) = (self.present, &self.options);
+        let starting: Vec<_> = (present..count).chain(&old.idle & &filled).collect();
+        let leaving: Vec<_> = (count..present).collect();
+        let staying = old.without(&leaving);
+        if count != present {
             self.expect_catalog()?;
-            self.check_machines(&staying, count)?;
-            refuse(&State::settled(&staying)?.1)?;
         }
-        targets.iter().try_for_each(|shard| shards.expect(*shard))?;
-        let goal = Goal::Add(targets.clone());
-        let memory = self.memory(&shards, count, &goal)?;
-        if self.options.only_plans {
-            return moving::run(&shards, &goal, &new, self.options);
+        if !starting.is_empty() {
+            self.check_machines(count)?;
         }
+        // A shard without slots needn't run to be removed.
+        let (full, empty) = self.split_by_need(&staying, &leaving)?;
+        let unused: Vec<_> = (&old.idle - &filled).into_iter().chain(empty).collect();
+        let config = self.config_for(count)?;
+        let connect = || {
+            anyhow::Ok(
+                old.with(&config, self.group)?
+                    .without(&unused)
+                    .without(&Vec::from_iter(&old.idle & &full)),
+            )
+        };
+        let moves_slots = !full.is_empty() || !filled.is_empty();
+        if !starting.is_empty() || !full.is_empty() {
+            refuse(&State::settled(&old.without(&unused))?.1)?;
+        }
+        refuse_unconfirmed_loss(old, leaving.iter().copied())?;
+        let goal = Goal {
+            filled: Some(filled),
+            drained: full.clone(),
+        };
+        let memory = self.memory(&connect()?, count, &goal)?;
+        if options.only_plans {
+            return match moves_slots {
+                true => moving::run(&connect()?, &goal, &starting, options),
+                false => Ok("Nothing was changed.\n".into()),
+            };
+        }
+
+        let removed: Vec<_> = old
+            .removed
+            .iter()
+            .copied()
+            .filter(|it| *it >= count)
+            .collect();
         self.forget(&staying, &removed)?;
-        if stored()?.is_some_and(|stored| stored < count) {
-            at_owner(&staying, Some(&Action::Resize(count)))?;
+        if count >= present {
+            self.set_count(&staying, count)?;
         }
-        for &shard in targets.range(..count) {
+        self.await_joined(&goal, &starting)
+            .map_err(|error| self.undo(&staying, (count, &starting), error))?;
+        let mut text = String::new();
+        if moves_slots {
+            if count < present {
+                memory.iter().try_for_each(Memory::raise)?;
+            }
+            // The new groups need new sessions.
+            text = moving::run(&connect()?, &goal, &[], options)?;
+        }
+        let staying = connect()?.without(&leaving);
+        if count < present {
+            refuse_unconfirmed_loss(old, leaving.iter().copied())?;
+            self.set_count(&staying, count)?;
+            self.forget(&staying, &leaving)?;
+        }
+        (memory.iter()).try_for_each(|memory| memory.finish(&staying))?;
+        let has_stopped = !leaving.is_empty() || !removed.is_empty();
+        Ok(match has_stopped {
+            true => format!(
+                "{text}The cluster has {count} shards. Each machine renames the others' directories to retired-shard-*, which you can delete.\n"
+            ),
+            false => format!("{text}The cluster has {count} shards.\n"),
+        })
+    }
+
+    /// Those of the leaving shards that have slots or take part in a move, and the others.
+    fn split_by_need(
+        &self,
+        staying: &Shards,
+        leaving: &[Shard],
+    ) -> Result<(BTreeSet<Shard>, BTreeSet<Shard>)> {
+        let mut states = Vec::new();
+        for shard in staying.numbers().filter(|_| !leaving.is_empty()) {
+            states.extend(staying.survey(shard)?.cluster);
+        }
+        let is_needed = |shard: &Shard| states.iter().any(|state| state.needs(*shard));
+        Ok(leaving.iter().copied().partition(is_needed))
+    }
+
+    /// It also overrides all earlier edits of the line `shards`.
+    fn set_count(&self, shards: &Shards, count: Shard) -> Result<()> {
+        if self.listing.source == Source::NoCatalog {
+            return Ok(());
+        }
+        self.options.lease.confirm()?;
+        at_owner(shards, Some(&Action::Resize(count)))
+    }
+
+    fn await_joined(&self, goal: &Goal, starting: &[Shard]) -> Result<()> {
+        let is_local = |shard: &&Shard| **shard < self.present || starting.contains(shard);
+        for &shard in goal.filled.iter().flatten().filter(is_local) {
             self.wait(FOR_PROCESSES, || {
-                let has_joined = self.status(shard).into_iter().filter_map(|answer| answer.report.ok()?.cluster).any(|cluster| cluster.joined);
+                let answers = self.status(shard);
+                let has_joined = Health::of(&answers).serves() && latest(&answers).is_some_and(|it| it.joined);
                 Ok((!has_joined).then(|| format!(
-                    "shard {shard} hasn't joined: see `electrode status`, and check that the firewalls let its ports pass. Then repeat the command, or remove the shard"
+                    "shard {shard} hasn't joined: see the machines' logs, and check that the firewalls let its ports pass. Then repeat the command"
                 )))
             })?;
-            if shard >= present {
+            if starting.contains(&shard) {
                 report(&format!("shard {shard} has joined"));
             }
         }
-        // The sessions may be older than the new groups.
-        let shards = shards.with(&config, self.group)?;
-        let summary = moving::run(&shards, &goal, &[], self.options)?;
-        memory
-            .iter()
-            .try_for_each(|memory| memory.finish(&shards))?;
-        Ok(summary)
+        Ok(())
     }
 
-    fn local_from(&self, shards: &Shards, first: Shard) -> Vec<Shard> {
-        shards
-            .numbers()
-            .filter(|shard| *shard >= first && self.is_local(shards, *shard))
-            .collect()
-    }
-
-    fn shrink(&self, count: Shard) -> Result<String> {
-        self.expect_catalog()?;
-        let shards = Shards::connect(self.group)?;
-        let leaving = self.local_from(&shards, count);
-        let staying = shards.without(&leaving);
-        let states = staying
-            .numbers()
-            .map(|shard| Ok(staying.survey(shard)?.cluster))
-            .collect::<Result<Vec<_>>>()?;
-        // A shard without slots may be down, or may never have started.
-        let (full, empty): (Vec<Shard>, Vec<Shard>) = leaving
-            .iter()
-            .partition(|shard| states.iter().flatten().any(|state| state.needs(**shard)));
-        let (running, moves_slots) = (shards.without(&empty), !full.is_empty());
-        let goal = Goal::Drain(full.into_iter().collect());
-        if moves_slots {
-            refuse(&State::settled(&running)?.1)?;
-        }
-        let memory = self.memory(&running, count, &goal)?;
-        if moves_slots {
-            memory.iter().try_for_each(Memory::raise)?;
-            moving::run(&running, &goal, &[], self.options)?;
-        }
-        if self.options.only_plans {
-            return Ok("Nothing was changed.\n".into());
-        }
-        at_owner(&staying, Some(&Action::Resize(count)))?;
-        self.forget(&staying, &leaving)?;
-        memory
-            .iter()
-            .try_for_each(|memory| memory.finish(&staying))?;
-        Ok(format!(
-            "The cluster has {count} shards. Each machine renames the others' directories to retired-shard-*, which you can delete.\n"
-        ))
+    /// Removes the last shards again if they were to start, and returns the error with what has become of them.
+    fn undo(&self, staying: &Shards, (count, starting): (Shard, &[Shard]), error: Error) -> Error {
+        let end = count.max(self.present);
+        let undone: Vec<_> = (1..end)
+            .rev()
+            .take_while(|it| starting.contains(it))
+            .collect();
+        let Some(&count) = undone.last() else {
+            return error;
+        };
+        let lowered = self.set_count(staying, count);
+        let outcome = match lowered.and_then(|()| self.forget(staying, &undone)) {
+            Ok(()) => format!("The cluster has {count} shards again"),
+            Err(error) => format!(
+                "`electrode cluster resize {count}` undoes the change, which has failed here: {error:#}"
+            ),
+        };
+        Failure::Refused(format!("{error:#}. {outcome}")).into()
     }
 
     /// Waits until removed shards have stopped, and has the others forget them.
@@ -318,6 +342,7 @@ impl<'a> Resizing<'a> {
                         .cluster
                         .is_some_and(|state| state.peers.contains_key(&shard))
                     {
+                        self.options.lease.confirm()?;
                         staying.send(other, Op::Forget(shard).encode(0, false))?;
                         obstacle = Some(format!(
                             "shard {other} still needs shard {shard}: repeat the command"

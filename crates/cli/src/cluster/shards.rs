@@ -1,15 +1,17 @@
 //! A session with each shard of a configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use electrode::blocking::Client;
 use electrode::{Config, RequestError};
+use electrode_config::with_shards;
 use electrode_redis_server::cluster::Fetched;
 use electrode_store::batch::Commands;
 use electrode_store::cluster::{Op, Reply, Shard, Survey};
 
+use super::listing::{Listing, Source, idle_remedy};
 use super::{Lister, all_of};
 use crate::admin_request::{self, Failure, Group};
 
@@ -23,18 +25,50 @@ pub(super) struct Shards {
     /// The file's, with the shards that the cluster names.
     pub(super) config: Config,
     clients: BTreeMap<Shard, Client>,
+    /// The shards of the line `shards` that have no slots, and don't serve. They have no session.
+    pub(super) idle: BTreeSet<Shard>,
+    /// Those that were removed from it, and that the others still know. They have none either.
+    pub(super) removed: Vec<Shard>,
+}
+
+/// Whether a shard of the cluster runs on the machines of a line `shards`.
+fn is_local(listing: &Listing, whole: &Config, shard: Shard) -> bool {
+    let local = with_shards(&listing.config, shard + 1).ok();
+    let both = local
+        .and_then(|it| it.of_shard(shard))
+        .zip(whole.of_shard(shard));
+    both.is_some_and(|(local, listed)| {
+        (local.replicas.iter())
+            .any(|replica| !replica.is_none() && listed.replicas.contains(replica))
+    })
 }
 
 impl Shards {
     pub(super) fn connect(options: &Group<'_>) -> Result<Shards> {
-        let (config, _) = Lister::new(&options.load()?, options.key()?.as_ref())?.list();
+        Shards::of(&Listing::of(&options.load()?), options)
+    }
+
+    pub(super) fn of(listing: &Listing, options: &Group<'_>) -> Result<Shards> {
+        let (config, _) = Lister::of(listing, options.key()?.as_ref())?.list();
+        let count = (listing.count()).filter(|_| matches!(listing.source, Source::Catalog(_)));
+        let is_removed = |shard: &Shard| {
+            count.is_some_and(|count| *shard >= count) && is_local(listing, &config, *shard)
+        };
         let shards = Shards {
             name: config.cluster.iter().map(|it| &*it.name).collect(),
             timeout: options.timeout,
-            config,
             clients: BTreeMap::new(),
+            idle: listing.idle.keys().copied().collect(),
+            removed: all_of(&config).map(|it| it.0).filter(is_removed).collect(),
+            config,
         };
-        shards.with(&shards.config, options)
+        let absent: Vec<_> = shards.idle.iter().chain(&shards.removed).copied().collect();
+        Ok(shards.with(&shards.config, options)?.without(&absent))
+    }
+
+    fn client(&self, shard: Shard) -> Result<&Client> {
+        let absent = || Failure::Refused(format!("shard {shard}: {}", idle_remedy(shard)));
+        Ok(self.clients.get(&shard).ok_or_else(absent)?)
     }
 
     /// The same with a new session for each shard of this configuration.
@@ -62,7 +96,7 @@ impl Shards {
 
     /// Fails unless the configuration has this shard.
     pub(super) fn expect(&self, shard: Shard) -> Result<()> {
-        if !self.clients.contains_key(&shard) {
+        if !self.clients.contains_key(&shard) && !self.idle.contains(&shard) {
             bail!(
                 "the configuration has no shard {shard}, nor has the cluster: give a file with its `shard` line"
             );
@@ -71,7 +105,7 @@ impl Shards {
     }
 
     pub(super) fn survey(&self, shard: Shard) -> Result<Survey> {
-        let survey = match self.clients[&shard].read(Survey::request()) {
+        let survey = match self.client(shard)?.read(Survey::request()) {
             Ok(result) => Survey::decode(&result),
             Err(RequestError::NotRead) => None,
             Err(error) => {
@@ -87,7 +121,8 @@ impl Shards {
 
     /// `None`: the group isn't this shard of the cluster.
     pub(super) fn report(&self, shard: Shard) -> Result<Option<Fetched>> {
-        let result = self.clients[&shard]
+        let result = self
+            .client(shard)?
             .read(Op::Report.encode(0, false))
             .map_err(Failure::from);
         let fetched = Fetched::decode(&result.with_context(|| format!("shard {shard}"))?);
@@ -96,13 +131,13 @@ impl Shards {
 
     /// Sends an admin request, and doesn't repeat it.
     pub(super) fn run_once(&self, shard: Shard, commands: &Commands) -> Result<()> {
-        admin_request::request(&self.clients[&shard], commands, &|_| None)
+        admin_request::request(self.client(shard)?, commands, &|_| None)
             .map(drop)
             .with_context(|| format!("shard {shard}"))
     }
 
     pub(super) fn send(&self, shard: Shard, op: Vec<u8>) -> Result<Reply> {
-        let result = self.clients[&shard].request(op).map_err(Failure::from);
+        let result = self.client(shard)?.request(op).map_err(Failure::from);
         Ok(Reply::decode(
             &result.with_context(|| format!("shard {shard}"))?,
         ))
@@ -110,7 +145,7 @@ impl Shards {
 
     /// Runs a command at a shard's primary. Returns the strings and numbers of its reply.
     pub(super) fn run(&self, shard: Shard, words: &[&[u8]]) -> Result<Vec<Vec<u8>>> {
-        admin_request::run_at(&self.clients[&shard], self.timeout, words, &|_| None)
+        admin_request::run_at(self.client(shard)?, self.timeout, words, &|_| None)
             .with_context(|| format!("shard {shard}"))
     }
 }

@@ -4,15 +4,19 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use electrode_client::Membership;
+use anyhow::{Context as _, Result, bail, ensure};
 use electrode_client::membership::{changed, check_addresses};
+use electrode_client::{Membership, MembershipError};
 use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
 
 use super::{ANSWER, left, table};
+use crate::cluster::lease::Lease;
 
-/// Each has the start of a message about it, and its members.
-pub(super) struct Groups(pub(super) Vec<(String, Membership, Epoch)>);
+/// Each has the start of a message about it, and its members. The second field has the number that each adds to a machine's port.
+pub(super) struct Groups(
+    pub(super) Vec<(String, Membership, Epoch)>,
+    pub(super) Vec<u16>,
+);
 
 fn member_at<'a>(epoch: &'a Epoch, address: &str) -> Option<&'a Member> {
     epoch
@@ -24,10 +28,6 @@ fn member_at<'a>(epoch: &'a Epoch, address: &str) -> Option<&'a Member> {
 impl Groups {
     pub(super) fn first(&self) -> &Epoch {
         &self.0[0].2
-    }
-
-    pub(super) fn last(&self) -> &Epoch {
-        &self.0[self.0.len() - 1].2
     }
 
     /// The members of the first group, and of those whose members stand otherwise.
@@ -46,30 +46,59 @@ impl Groups {
             .collect()
     }
 
-    /// Returns the learner's index. Each further shard has the next port.
-    pub(super) fn add_learner(&mut self, first: SocketAddr) -> Result<ReplicaId> {
-        if let [(name, group, epoch)] = &mut self.0[..] {
+    /// A machine's address in each group.
+    fn addresses(&self, first: SocketAddr) -> Result<Vec<String>> {
+        let each = self.1.iter().map(|offset| {
+            let mut address = first;
+            address.set_port(first.port().checked_add(*offset)?);
+            Some(address.to_string()).filter(|_| !first.ip().is_unspecified())
+        });
+        let others = self.1.last().unwrap_or(&0);
+        each.collect::<Option<_>>().with_context(|| {
+            format!("{first}: expected a host, and a port with {others} more after it")
+        })
+    }
+
+    /// Waits until all groups list the machine at this address under an index that another machine had.
+    pub(super) fn await_move(
+        &mut self,
+        index: ReplicaId,
+        first: SocketAddr,
+        until: Instant,
+    ) -> Result<()> {
+        let addresses = self.addresses(first)?;
+        for ((name, group, epoch), address) in self.0.iter_mut().zip(addresses) {
+            while member_at(epoch, &address).is_none_or(|member| member.replica != index) {
+                let why = format!("{name}the old replica {index} still runs: stop it");
+                ensure!(Instant::now() < until, MembershipError::NotYet(why));
+                std::thread::sleep(super::PAUSE);
+                *epoch = group.members(ANSWER)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the learner's index. `running` is that of a replica which waits at this address.
+    pub(super) fn add_learner(
+        &mut self,
+        first: SocketAddr,
+        running: Option<ReplicaId>,
+    ) -> Result<ReplicaId> {
+        if let ([(name, group, epoch)], None) = (&mut self.0[..], running) {
             let index;
             (*epoch, index) = group
                 .add_learner(epoch, first, ANSWER)
                 .inspect_err(|_| eprint!("{name}"))?;
             return Ok(index);
         }
-        let others = u16::try_from(self.0.len() - 1)?;
-        let last = first
-            .port()
-            .checked_add(others)
-            .filter(|_| !first.ip().is_unspecified());
-        let last = last.with_context(|| {
-            format!("{first}: expected a host, and a port with {others} more after it")
-        })?;
-        let addresses = (first.port()..=last).map(|port| {
-            let mut address = first;
-            address.set_port(port);
-            address.to_string()
-        });
-        let addresses: Vec<_> = addresses.collect();
-        let replica = self.common_index(&addresses)?;
+        let addresses = self.addresses(first)?;
+        let replica = self.common_index(&addresses, running)?;
+        if let Some(running) = running.filter(|running| *running != replica) {
+            bail!(
+                "the replica at {first} has the index {running}, which isn't free: give it --index {replica}, and line {replica} of \
+                 its configuration, counted from 0"
+            );
+        }
         for ((name, group, epoch), address) in self.0.iter_mut().zip(addresses) {
             let present = member_at(epoch, &address).map(|member| member.replica);
             if present == Some(replica) {
@@ -94,7 +123,11 @@ impl Groups {
     }
 
     /// An index that every shard can give the machine with these addresses. A shard that was added later has other free ones.
-    fn common_index(&self, addresses: &[String]) -> Result<ReplicaId> {
+    fn common_index(
+        &self,
+        addresses: &[String],
+        preferred: Option<ReplicaId>,
+    ) -> Result<ReplicaId> {
         let groups = || {
             self.0
                 .iter()
@@ -118,8 +151,8 @@ impl Groups {
                 _ => epoch.member(*index).is_none(),
             })
         };
-        let mut candidates = present()
-            .map(|member| member.replica)
+        let mut candidates = (preferred.into_iter())
+            .chain(present().map(|member| member.replica))
             .chain((0..).take(MAX_REPLICAS).map(ReplicaId));
         candidates
             .find(fits)
@@ -130,21 +163,24 @@ impl Groups {
         &mut self,
         voter: Option<ReplicaId>,
         removed: Option<ReplicaId>,
-        until: Instant,
+        (until, lease): (Instant, &Lease),
     ) -> Result<()> {
-        let last = self.0.len() - 1;
-        for (at, (name, group, epoch)) in self.0.iter_mut().enumerate() {
-            let is_member = |index| {
-                (epoch.members.iter())
-                    .any(|it| it.replica == index && it.standing != Standing::Former)
-            };
-            if at == last || removed.is_none_or(is_member) {
-                let members = changed(epoch, voter, removed).inspect_err(|_| eprint!("{name}"))?;
-                *epoch = group
-                    .change(epoch, &members, left(until))
-                    .inspect_err(|_| eprint!("{name}"))?;
-            }
+        removed.map_or(Ok(()), |index| self.expect_member(index))?;
+        for (name, group, epoch) in &mut self.0 {
+            lease.confirm()?;
+            let removed = removed.filter(|index| epoch.current_member(*index).is_some());
+            let members = changed(epoch, voter, removed).inspect_err(|_| eprint!("{name}"))?;
+            *epoch = group
+                .change(epoch, &members, left(until))
+                .inspect_err(|_| eprint!("{name}"))?;
         }
         Ok(())
+    }
+
+    /// Fails unless some group has this member. An interrupted command may have removed it from the others.
+    pub(super) fn expect_member(&self, index: ReplicaId) -> Result<()> {
+        let mut epochs = self.0.iter().map(|(.., epoch)| epoch);
+        let having = epochs.find(|epoch| epoch.current_member(index).is_some());
+        Ok(changed(having.unwrap_or(self.first()), None, Some(index)).map(drop)?)
     }
 }

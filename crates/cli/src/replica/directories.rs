@@ -50,6 +50,36 @@ pub(crate) fn shards_in(machine: &Path) -> Vec<u16> {
     shards
 }
 
+fn is_of_a_replica(file: &str) -> bool {
+    let stem = file.split('.').next();
+    file.starts_with("outvoted-") || stem.is_some_and(|stem| OF_A_REPLICA.contains(&stem))
+}
+
+/// Whether an entry of a state directory is a part of the state, of one replica or of a machine's shards.
+pub(crate) fn is_state(name: &str) -> bool {
+    is_of_a_replica(name)
+        || [SHARDS_FILE, CONVERTING].contains(&name)
+        || number(name.as_ref()).is_some()
+}
+
+/// Creates a state directory if need be, and takes the lock that its replica or supervisor holds.
+pub(crate) fn lock(directory: &Path) -> Result<File> {
+    let (name, mut options) = (directory.display(), File::options());
+    let lock = fs::create_dir_all(directory)
+        .and_then(|()| {
+            options
+                .create(true)
+                .append(true)
+                .open(directory.join("lock"))
+        })
+        .with_context(|| format!("locking {name}"))?;
+    ensure!(
+        lock.try_lock().is_ok(),
+        "another replica runs with {name}: stop it first"
+    );
+    Ok(lock)
+}
+
 fn sync(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
@@ -83,7 +113,7 @@ pub(super) fn retire(machine: &Path, shard: u16) -> Result<()> {
             .and_then(|()| sync(machine))
             .with_context(|| format!("renaming {}", old.display()))?;
         tracing::info!(
-            "the cluster has no shard {shard}: you can delete {}",
+            "the cluster doesn't have this shard {shard} any more: you can delete {}",
             new.display()
         );
     }
@@ -117,27 +147,14 @@ pub(super) fn convert(machine: &Path) -> Result<()> {
         "{name} has the state of one group, and directories of shards too. To restore one shard, remove \
          {name}/saved-state, and give --state-dir {name}/shard-NUMBER"
     );
-    let lock = File::options()
-        .create(true)
-        .append(true)
-        .open(machine.join("lock"))
-        .with_context(|| format!("locking {name}"))?;
-    ensure!(
-        lock.try_lock().is_ok(),
-        "another replica runs with {name}: stop it first"
-    );
+    let _lock = lock(machine)?;
     record(machine, 1)?;
     let move_files = || {
         fs::create_dir_all(&new)?;
         sync(machine)?;
         for entry in fs::read_dir(machine)?.collect::<io::Result<Vec<_>>>()? {
             let file = entry.file_name().to_string_lossy().into_owned();
-            if file.starts_with("outvoted-")
-                || file
-                    .split('.')
-                    .next()
-                    .is_some_and(|stem| OF_A_REPLICA.contains(&stem))
-            {
+            if is_of_a_replica(&file) {
                 fs::rename(entry.path(), new.join(file))?;
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -71,6 +72,12 @@ impl Files for OwnFiles {
     fn read_shards(&self) -> Option<u16> {
         let (file, most) = self.shards.as_ref()?;
         shard_count(&Config::load(file).ok()?).filter(|count| count <= most)
+    }
+
+    fn shards_edited(&self) -> Option<u64> {
+        // The Nix store and some deployment tools reset the time of modification.
+        let file = std::fs::metadata(&self.shards.as_ref()?.0).ok()?;
+        u64::try_from(file.ctime() * 1000 + file.ctime_nsec() / 1_000_000).ok()
     }
 
     fn settle(&self, given: &Given) {

@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::Config;
 use electrode_config::{MOST_PER_MACHINE, of_local_shard, recorded_shards};
+use electrode_replica::inspect::promises;
 use electrode_replica::saved::has_state;
 
 use super::Replica;
 use super::directories::{convert, directory, is_converting};
+use super::supervisor::look_timeout;
 use crate::arguments::config_path;
+use crate::cluster::listing::Listing;
 use crate::cluster::{shard_count, shares_machines};
 
 /// The state directory of the machine, in the process of one shard.
@@ -36,6 +39,21 @@ pub(super) fn of_shard(config: Config, machine: &Path, shard: Option<u16>) -> Re
             "--shard {shard}: the ports of the `replica` lines don't suffice for so many shards"
         )
     })
+}
+
+/// The file with which a process starts. A shard that is new on this machine takes the cluster's machines, since all of its
+/// replicas need the same list.
+pub(super) fn with_present_machines(file: Config, arguments: &Replica) -> Config {
+    let (first, own) = (directory(&machine_of(arguments), 0), arguments.state_dir());
+    if arguments.shard.is_none() || promises(&own).is_some() || promises(&first).is_none() {
+        return file;
+    }
+    let listed = Listing::within(&file, look_timeout(arguments)).config;
+    let own = listed.replicas.get(usize::from(arguments.index));
+    match own.is_some_and(|it| !it.is_none()) {
+        true => listed,
+        false => file,
+    }
 }
 
 /// The number of a line `shards`, if the ports suffice for it.

@@ -2,6 +2,7 @@
 //! leaves the others running.
 
 use std::env;
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -19,7 +20,7 @@ use nix::unistd::getppid;
 use tempfile::TempDir;
 
 use super::log::Words;
-use super::shard_count::{Wanted, look};
+use super::shard_count::{Outlook, Wanted, look};
 use super::{Mode, Replica, directories, shards};
 use crate::arguments::{USAGE, config_path};
 use crate::signals::effects::{self, Effect, Receiver};
@@ -30,6 +31,9 @@ const RESTART: Duration = Duration::from_secs(1);
 
 /// The pause between two requests for the cluster's number of shards, and their timeout.
 const LOOK: Duration = Duration::from_millis(500);
+
+/// A shard that can't form starts afresh after so many of those timeouts.
+const PATIENCE: u32 = 10;
 
 /// The variable with the supervisor's process ID.
 const PARENT: &str = "ELECTRODE_SUPERVISOR";
@@ -53,9 +57,58 @@ struct Shard {
     child: Option<Child>,
     /// Whether a process has crashed, and none has stopped in order since. Its last writes may then be on no disk.
     has_crashed: bool,
+    forming: Forming,
+}
+
+/// How far a shard is from being a group of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Forming {
+    /// It is one, as far as this machine knows.
+    Done,
+    Waiting,
+    /// Since then some machine's replica keeps it from forming.
+    Blocked(Instant),
+    /// It is stopped until no machine runs such a replica, and then starts with an empty directory.
+    Held,
 }
 
 impl Shard {
+    /// `is_blocked` is `None` for a shard that has formed.
+    fn follow(
+        &mut self,
+        is_blocked: Option<bool>,
+        machine: &Path,
+        patience: Duration,
+    ) -> Result<()> {
+        let before = self.forming;
+        if before == Forming::Held && is_blocked.is_some() {
+            if self.child.is_some() {
+                return Ok(());
+            }
+            directories::retire(machine, self.number)?;
+            self.has_crashed = false;
+        }
+        self.forming = match (is_blocked, before) {
+            (None, _) => Forming::Done,
+            (Some(false), _) => Forming::Waiting,
+            (Some(true), Forming::Done | Forming::Waiting) => Forming::Blocked(Instant::now()),
+            (Some(true), Forming::Blocked(since)) if since.elapsed() >= patience => Forming::Held,
+            (Some(true), same) => same,
+        };
+        match (before == Forming::Held, self.forming == Forming::Held) {
+            (false, true) => {
+                tracing::warn!(
+                    "shard {} has no slots, and can't form: a machine has an earlier group's state, or other members. It starts afresh",
+                    self.number
+                );
+                (self.supervised.process.iter()).for_each(|it| it.signal(Signal::SIGTERM));
+            }
+            (true, false) => self.supervised.due = Some(Instant::now()),
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn start(&mut self, program: &Path) {
         let number = self.number;
         let mut command = Command::new(program);
@@ -91,6 +144,7 @@ impl Shard {
     fn log_exit(&self, status: ExitStatus) {
         let number = self.number;
         match self.supervised.due {
+            _ if self.forming == Forming::Held => {}
             Some(_) => tracing::warn!("shard {number} has ended ({status}): starting it again"),
             None => {
                 tracing::error!("shard {number} can't start: correct the cause, and send SIGHUP")
@@ -116,13 +170,20 @@ struct Supervisor<'a> {
     /// The number of the line `shards` at the start or the last reload.
     given: u16,
     /// The request for the cluster's number, and when the next one is due.
-    looking: Option<JoinHandle<Option<Wanted>>>,
+    looking: Option<JoinHandle<Option<Outlook>>>,
     look_at: Instant,
     /// The last error in following that number.
     error: Option<String>,
     /// It has their sockets.
     directory: TempDir,
     signals: Receiver,
+    /// It keeps a restore out while no shard's process runs.
+    _lock: File,
+}
+
+/// How long a shard may take to reply to a status request.
+pub(super) fn look_timeout(arguments: &Replica) -> Duration {
+    LOOK * u32::from(arguments.timeout_factor).isqrt()
 }
 
 pub(super) fn run(arguments: &Replica, count: u16, words: &Words) -> ExitCode {
@@ -147,6 +208,7 @@ impl Supervisor<'_> {
             error: None,
             directory: tempfile::tempdir().context("creating a directory in $TMPDIR")?,
             signals: Receiver::polling(&effects::blocked())?,
+            _lock: directories::lock(&arguments.state_dir())?,
         };
         supervisor
             .grow(recorded_shards(&arguments.state_dir()).unwrap_or(count))
@@ -168,17 +230,25 @@ impl Supervisor<'_> {
             directories::retire(&machine, shard.number)?;
             self.leaving.pop();
         }
+        let timeout = look_timeout(self.arguments);
         if let Some(thread) = self.looking.take_if(|thread| thread.is_finished()) {
             self.look_at = Instant::now() + LOOK;
-            return thread
-                .join()
-                .ok()
-                .flatten()
-                .map_or(Ok(()), |wanted| self.resize(&machine, wanted));
+            let Ok(Some(Outlook { wanted, unformed })) = thread.join() else {
+                return Ok(());
+            };
+            if let Some(unformed) = unformed {
+                for shard in &mut self.shards {
+                    shard.follow(
+                        unformed.get(&shard.number).copied(),
+                        &machine,
+                        timeout * PATIENCE,
+                    )?;
+                }
+            }
+            return self.resize(&machine, wanted);
         }
         if self.looking.is_none() && self.look_at <= Instant::now() {
             let file = with_shards(&self.load()?, self.given)?;
-            let timeout = LOOK * u32::from(self.arguments.timeout_factor).isqrt();
             self.looking =
                 Some(thread::Builder::new().spawn(move || look(&file, &machine, timeout))?);
         }
@@ -226,6 +296,7 @@ impl Supervisor<'_> {
                 supervised: Supervised::new(&socket).context("creating a socket in $TMPDIR")?,
                 child: None,
                 has_crashed: false,
+                forming: Forming::Done,
             });
         }
         Ok(())
@@ -255,7 +326,7 @@ impl Supervisor<'_> {
                 if let Some(status) = shard.poll()? {
                     shard.log_exit(status);
                 }
-                if shard.supervised.is_due() {
+                if shard.supervised.is_due() && shard.forming != Forming::Held {
                     shard.start(&program);
                 }
             }
@@ -272,7 +343,7 @@ impl Supervisor<'_> {
         Ok(ExitCode::from(USAGE))
     }
 
-    /// The service is ready without the shards that can't start. A failed start would stop the others.
+    /// The service is ready without the shards that can't start or haven't formed. A failed start would stop the others.
     fn report(&self) {
         let troubles: Vec<_> = self
             .shards
@@ -286,7 +357,7 @@ impl Supervisor<'_> {
         let is_ready = ready > 0
             && troubles
                 .iter()
-                .all(|(shard, _)| shard.supervised.due.is_none());
+                .all(|(shard, _)| shard.supervised.due.is_none() || shard.forming != Forming::Done);
         notify_manager(&format!(
             "WATCHDOG=1\nSTATUS={ready} of {all} shards are ready{}\n{}",
             first.unwrap_or_default(),

@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &Restore) -> Result<()> {
         })?;
         println!("{}: a backup of {} shards", path.display(), cuts.len());
     } else if let Some(state_dir) = &arguments.state_dir {
-        give_all(&cuts, state_dir)?;
+        arguments.fill(state_dir, |machine| give_all(&cuts, machine))?;
         let name = state_dir.display();
         println!(
             "The replicas of {name} start a new cluster from it, once all other machines have it too.\n{COUNTERS}"
@@ -101,7 +101,7 @@ fn give_all(cuts: &[Cut], machine: &Path) -> Result<()> {
         .map(|it| it.path());
     ensure!(
         !saved::has_state(machine) && !all.any(|it| promises(&it).is_some()),
-        "{name} has the state of a replica: stop it, and empty the directory"
+        "{name} has the state of a replica: stop it, and give --replace"
     );
     for cut in cuts {
         let own = directory(machine, cut.shard);

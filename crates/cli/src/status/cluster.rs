@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::Verdict;
 use super::table::aligned;
+use crate::cluster::listing::{Listing, idle_remedy, latest};
 
 /// A group's state.
 pub(super) struct Group {
@@ -20,6 +21,8 @@ pub(super) struct Group {
     verdict: Verdict,
     /// Whether it serves, and only waits for the confirmation of a loss.
     reports_loss: bool,
+    /// Whether the cluster knows no group under its number, and none serves.
+    is_unformed: bool,
     summary: String,
     /// Its primary's report, or else another replica's.
     report: Option<ClusterReport>,
@@ -28,11 +31,10 @@ pub(super) struct Group {
 impl Group {
     fn of(shard: u16, answers: &[Answer]) -> Group {
         let health = Health::of(answers);
-        let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
-        let latest = reports.max_by_key(|it| (it.epoch, it.view, it.role == "primary"));
-        let report = latest.and_then(|it| it.cluster.clone());
+        let report = latest(answers).cloned();
         Group {
             shard,
+            is_unformed: false,
             verdict: Verdict::of(&health),
             reports_loss: health.serves() && !health.is_healthy(),
             is_healthy: health.is_healthy()
@@ -69,6 +71,7 @@ pub(super) fn verdict(config: &Config, groups: &[Group]) -> Verdict {
         .iter()
         .filter(is_listed)
         .map(|group| match &group.report {
+            _ if group.is_unformed => Verdict::NeedsOperator,
             Some(report) if report.joined && report.shard == group.shard => group.verdict,
             _ => Verdict::Down,
         });
@@ -78,8 +81,8 @@ pub(super) fn verdict(config: &Config, groups: &[Group]) -> Verdict {
 }
 
 /// Asks the other groups at once. `own` are the answers of the configuration's group.
-pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Group> {
-    let mut config = config.clone();
+pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<Group> {
+    let mut config = listing.config.clone();
     let reports = own
         .iter()
         .filter_map(|it| it.report.as_ref().ok()?.cluster.as_ref());
@@ -104,12 +107,16 @@ pub(super) fn ask(config: &Config, own: &[Answer], timeout: Duration) -> Vec<Gro
         let groups = asked.into_iter().map(|(shard, thread)| {
             match thread.map(|it| it.join().expect("it doesn't panic")) {
                 None => Group::of(shard, own),
-                Some(Ok(answers)) => Group::of(shard, &answers),
+                Some(Ok(answers)) => Group {
+                    is_unformed: listing.is_unformed(shard),
+                    ..Group::of(shard, &answers)
+                },
                 Some(Err(error)) => Group {
                     shard,
                     is_healthy: false,
                     verdict: Verdict::Down,
                     reports_loss: false,
+                    is_unformed: false,
                     summary: format!("{error:#}"),
                     report: None,
                 },
@@ -126,6 +133,7 @@ pub(super) fn render(name: &str, groups: &[Group]) -> String {
         shard,
         summary,
         report,
+        is_unformed,
         ..
     } in groups
     {
@@ -148,7 +156,10 @@ pub(super) fn render(name: &str, groups: &[Group]) -> String {
                 it.moving.clone(),
             ]
         });
-        for note in notes.flatten() {
+        for note in notes
+            .chain([is_unformed.then(|| idle_remedy(*shard))])
+            .flatten()
+        {
             let _ = writeln!(details, "  {shard}: {note}");
         }
     }

@@ -11,7 +11,7 @@ use electrode_vr::MAX_REPLICAS;
 
 use super::ports::parsed;
 use super::request::{Reply, State, array, last_given};
-use super::{SHARDS, USERS_FILE, find, previous, users};
+use super::{RESIZED, SHARDS, SHARDS_EDITED, USERS_FILE, find, previous, users};
 use crate::acl::Users;
 
 /// The field with the indexes of the voters, separated by spaces.
@@ -137,15 +137,13 @@ fn texts<'a>(words: &[&'a [u8]]) -> Option<Vec<&'a str>> {
 fn apply(state: &mut State<'_>, file: &str, changed: &[[&str; 2]]) -> Result<Vec<String>, String> {
     let own = (file != NO_PORT).then(|| Users::parse(file));
     let own = own.transpose().map_err(|_| malformed())?;
+    let value_of = |name: &str| Some(changed.iter().find(|[other, _]| *other == name)?[1]);
     let mut applied = Vec::new();
     for [name, value] in changed {
         if state.get(&last_given(name)).as_deref() == Some(value) {
             continue;
         }
-        let before = changed
-            .iter()
-            .find(|[other, _]| *other == previous(name))
-            .map(|[_, value]| *value);
+        let before = value_of(&previous(name));
         let is_news = if let Some(setting) = find(name.as_bytes()) {
             let value = setting.value(value.as_bytes())?;
             state.set(setting.name, &value);
@@ -157,6 +155,11 @@ fn apply(state: &mut State<'_>, file: &str, changed: &[[&str; 2]]) -> Result<Vec
             // A file only adds shards. To remove one, its slots have to move first.
             let [new, before, present] =
                 [*value, before, &*present].map(|text| parsed::<u16>(text.as_bytes()));
+            let [edited, resized] = [value_of(SHARDS_EDITED), state.get(RESIZED).as_deref()]
+                .map(|time| time?.parse::<u64>().ok());
+            if edited.is_some() && edited < resized {
+                continue;
+            }
             let is_raised = new? > before?.max(present?);
             state.set(&last_given(SHARDS), value);
             if is_raised {

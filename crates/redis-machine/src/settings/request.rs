@@ -79,6 +79,9 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
         [b"config", b"down", voters] => ports::take_down(&mut state, voters),
         [b"config", b"disks", words @ ..] => disks::take(&mut state, words),
+        [b"config", b"lease", verb, token, time, line] => {
+            super::lease::take(&mut state, [verb, token, time, line])
+        }
         [b"acl", b"list"] => users::list(&mut state, User::to_string),
         // With the passwords' hashes, for another group. No Redis port sends this.
         [b"acl", b"export"] => users::list(&mut state, User::line),

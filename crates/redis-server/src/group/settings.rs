@@ -4,7 +4,8 @@
 use electrode_driver::Local;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{
-    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, SHARDS, STORED, USERS_FILE,
+    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, SHARDS, SHARDS_EDITED, STORED,
+    USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Commands;
@@ -29,6 +30,8 @@ const IN_CATALOG: &str = "in-catalog";
 pub(super) struct Own {
     users: Users,
     given: Given,
+    /// When the file that gives the number of shards was written.
+    shards_edited: Option<u64>,
     /// The given values that are no longer requests.
     settled: Given,
     /// The last view in which those were compared with the replica's files.
@@ -53,6 +56,7 @@ impl Own {
         Own {
             users: settings.users.clone(),
             given: settings.given.clone(),
+            shards_edited: (settings.files.as_ref()).and_then(|files| files.shards_edited()),
             settled: settings.settled.as_ref().unwrap_or(&settings.given).clone(),
 
             digest: settings.users.digest(),
@@ -98,8 +102,12 @@ impl Own {
         let in_cluster = [USERS_FILE, SHARDS].into_iter().filter(|name| {
             context.service.is_in_cluster && changed.iter().any(|(other, _)| other == name)
         });
+        let edited = (self.shards_edited)
+            .filter(|_| changed.iter().any(|(name, _)| *name == SHARDS))
+            .map(|time| (SHARDS_EDITED.to_owned(), time.to_string()));
         let previous: Vec<_> = in_cluster
-            .filter_map(|name| Some((settings::previous(name), self.settled.get(name)?)))
+            .filter_map(|name| Some((settings::previous(name), self.settled.get(name)?.clone())))
+            .chain(edited)
             .collect();
         changed.extend(
             previous
@@ -272,6 +280,7 @@ impl RedisServer {
         }
         if let Some(count) = files.and_then(|files| files.read_shards()) {
             self.own.given.insert(SHARDS.into(), count.to_string());
+            self.own.shards_edited = files.and_then(|files| files.shards_edited());
             self.own.reported = None;
         }
         self.is_idle = false;

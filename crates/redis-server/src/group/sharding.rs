@@ -305,7 +305,9 @@ impl RedisServer {
                 batch_bytes: service.settings.batch_bytes,
             };
             let coordinator = self.sharding.coordinator.as_mut().expect("it was checked");
-            coordinator.poll(&mut turn, service.plan.as_ref(), &nodes);
+            let file = service.plan.as_ref();
+            let present = file.and_then(|it| it.on_machines(replica.epoch, replica.addresses));
+            coordinator.poll(&mut turn, present.as_ref().or(file), &nodes);
         }
         for call in std::mem::take(&mut self.sharding.calls.outgoing) {
             match (call.to, sockets.groups()) {

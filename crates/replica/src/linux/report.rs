@@ -181,6 +181,7 @@ impl Linux {
                 .durable
                 .map_or(0, |durable| core.commit.0.saturating_sub(durable.0)),
             possible_loss_after_ms: driver.core().loss().map(|loss| loss.after.0),
+            restored: driver.core().is_restored(),
             latest_loss_op: Some(driver.core().latest_loss().0).filter(|op| *op > 0),
             awaited_voters: (driver.core().awaited_voters().iter())
                 .map(|voter| voter.0)

@@ -292,6 +292,12 @@ impl Replica<'_> {
         }
     }
 
+    /// Whether the group has started from a backup, as far as this replica has executed its log.
+    #[must_use]
+    pub fn is_restored(&self) -> bool {
+        self.clock.was_ever_restored()
+    }
+
     /// At the primary, the members that keep the group below this release's level: they don't follow, or
     /// haven't reported that level.
     #[must_use]

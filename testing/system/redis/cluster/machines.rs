@@ -1,5 +1,7 @@
 //! The line `shards`: one command on each machine runs all of them.
 
+mod mistakes;
+mod operator;
 mod resizing;
 mod upgrade;
 
@@ -7,6 +9,7 @@ use std::fs::{self, File};
 use std::net::IpAddr;
 
 use electrode::Config;
+use electrode::store::{Store, block_on};
 use electrode_lab::{TestGroup, patience, wait_for, wait_until};
 use electrode_replica::StatusReport;
 use electrode_replica::query::ask_group;
@@ -50,8 +53,7 @@ impl Machines {
 
     /// Restarts a machine as the manual does.
     fn restart(&mut self, machine: usize) {
-        signal(self.pid(machine), Signal::SIGTERM);
-        assert_eq!(self.running[machine].as_mut().unwrap().wait(), Some(0));
+        self.stop(machine);
         self.start(machine);
         self.run("wait-normal --all", "");
     }
@@ -70,6 +72,12 @@ impl Machines {
 
     /// With 0 shards the group is in no cluster.
     fn configure(&self, machines: [Option<usize>; 4], shards: u16) {
+        let new = self.lab.config().with_extension("new");
+        fs::write(&new, self.file(machines, shards)).unwrap();
+        fs::rename(new, self.lab.config()).unwrap();
+    }
+
+    fn file(&self, machines: [Option<usize>; 4], shards: u16) -> String {
         let cluster = if shards == 0 {
             String::new()
         } else {
@@ -84,16 +92,49 @@ impl Machines {
             .iter()
             .map(line)
             .collect();
-        let new = self.lab.config().with_extension("new");
         let lines = setup::config_lines(self.lab.lab.scratch());
-        fs::write(&new, format!("{replicas}{lines}{cluster}")).unwrap();
-        fs::rename(new, self.lab.config()).unwrap();
+        format!("{replicas}{lines}{cluster}")
     }
 
     fn start(&mut self, machine: usize) {
         let mut command = self.lab.command(machine);
         command.stderr(File::create(self.lab.log(machine)).unwrap());
         self.running[machine] = Some(Running::start(&mut command));
+    }
+
+    /// Starts a machine with a file of its own, which lists these machines. The others keep theirs.
+    fn start_new(&mut self, machine: usize, machines: [Option<usize>; 4], shards: u16) {
+        let own = self.lab.config().with_extension(machine.to_string());
+        fs::write(&own, self.file(machines, shards)).unwrap();
+        let usual = self.lab.command(machine);
+        let mut command = std::process::Command::new(usual.get_program());
+        for word in usual.get_args() {
+            command.arg(if word == self.lab.config() {
+                own.as_os_str()
+            } else {
+                word
+            });
+        }
+        for (name, value) in usual.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        command.stderr(File::create(self.lab.log(machine)).unwrap());
+        self.running[machine] = Some(Running::start(&mut command));
+    }
+
+    fn stop(&mut self, machine: usize) {
+        signal(self.pid(machine), Signal::SIGTERM);
+        assert_eq!(self.running[machine].take().unwrap().wait(), Some(0));
+    }
+
+    fn store(&self) -> Store {
+        Store::new(setup::native_client(
+            &self.lab,
+            &Config::load(self.lab.config()).unwrap(),
+        ))
     }
 
     fn pid(&self, machine: usize) -> u32 {
@@ -355,6 +396,9 @@ fn a_shard_is_added_and_all_are_stopped_saved_and_restored() {
         &["--resp", "127.0.0.1:0"],
         "has the state of one group",
     );
+    let second = ["replica", "--index", "0", "--state-dir", all];
+    expect(&machines.lab, &second, 1, "another replica runs");
+    let _ = machines.running[0].take();
     replica(
         all,
         &[],

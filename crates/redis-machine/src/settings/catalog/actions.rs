@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{FROZEN, HEAD, HOLDER, Head, MIGRATION, PHASE, READY, Term, Version, copy};
 use crate::scripts::{Limits, Stopped};
 use crate::settings::request::{State, ok};
-use crate::settings::{SHARDS, users};
+use crate::settings::{RESIZED, SHARDS, users};
 
 /// The first words of such a request.
 pub(crate) const ACT: [&[u8]; 2] = [b"config", b"catalog"];
@@ -182,6 +182,7 @@ pub(crate) fn act(stage: &mut Stage, words: &[&[u8]], limits: Limits) -> Result<
         }
         (Action::Resize(count @ 1..), Some(head)) if head.is_owned_by(cluster) => {
             state.set(SHARDS, &count.to_string());
+            state.set(RESIZED, &now.to_string());
             head.next().store(state, cluster);
         }
         _ => return Err(outdated()),

@@ -18,7 +18,7 @@ use crate::settings::request::{State, last_given};
 use crate::settings::shared::{
     Download, LIBRARY, OPEN, UNKNOWN_USERS, USER, has_known_users, hash, named,
 };
-use crate::settings::{DEFAULT_EVENTS, EVENTS, SETTINGS, SHARDS, USERS_FILE, users};
+use crate::settings::{DEFAULT_EVENTS, EVENTS, RESIZED, SETTINGS, SHARDS, USERS_FILE, users};
 
 /// The first byte of a request for the catalog, and of its reply. No op of the store starts so.
 pub(in crate::settings) const TAG: u8 = 0xfc;
@@ -34,6 +34,7 @@ pub(super) fn fields(store: &Kv) -> BTreeMap<String, Option<&str>> {
             users::LOADED.into(),
             users::EARLIER.into(),
             MIGRATION.into(),
+            RESIZED.into(),
         ]);
     let field = |name: String| {
         let value = store

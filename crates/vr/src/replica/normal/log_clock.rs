@@ -255,6 +255,14 @@ impl LogClock {
             ..Context::new(op, entry.client, settings.wall)
         }
     }
+
+    /// Whether the state comes from a backup, also after its numbers were raised.
+    pub(in crate::replica) fn was_ever_restored(&self) -> bool {
+        self.settings.is_some_and(|settings| {
+            let floor = self.losses.map_or(settings.floor, |it| it.restore_floor);
+            settings.restored || floor != 0
+        })
+    }
 }
 
 /// Gives entries their wall times, without executing them.

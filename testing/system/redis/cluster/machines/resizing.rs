@@ -30,10 +30,18 @@ fn a_group_is_converted_and_its_shards_are_removed_and_added() {
     for (words, error) in [
         (["add", "80"], "the next one is 3"),
         (["remove", "1"], "Only the last"),
+        (["remove", "4"], "Only the last"),
         (["resize", "0"], "expected 1 to 256"),
     ] {
         expect(&machines.lab, &["cluster", words[0], words[1]], 2, error);
     }
+
+    expect(
+        &machines.lab,
+        &["cluster", "remove", "3", "9"],
+        2,
+        "Only the last",
+    );
 
     // The file has fewer shards than the cluster now, and then more.
     machines.restart(0);
@@ -61,13 +69,7 @@ fn a_machine_gets_one_index_in_shards_of_different_ages() {
     machines.run("member remove 2", "");
     machines.running[2] = None;
     machines.run("wait-normal --all", "");
-    expect(
-        &machines.lab,
-        &["cluster", "add", "1", "--timeout=3"],
-        1,
-        "the members have changed",
-    );
-    machines.configure([Some(0), Some(1), None, None], 1);
+    // The file still lists the removed machine.
     machines.run("cluster add 1", "shard 1 has joined");
     machines.run(
         &format!("member add {}:17000", machines.ip(3)),

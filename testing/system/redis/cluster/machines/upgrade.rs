@@ -2,8 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use electrode::store::{Store, block_on};
-
 use super::*;
 use crate::redis::cluster::harness::{Cluster, ask};
 use crate::redis::harness::StopOnDrop;
@@ -107,10 +105,7 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
 
     (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = crate::ELECTRODE.into());
     let _archiver = Background::start(&machines.lab, &["archive", &archive]);
-    let store = Store::new(setup::native_client(
-        &machines.lab,
-        &Config::load(machines.lab.config()).unwrap(),
-    ));
+    let store = machines.store();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -157,4 +152,35 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
     machines.run("cluster drain 2", "");
     machines.run("users delete web", "");
     machines.count(0, 3);
+}
+
+#[test]
+fn a_cluster_with_an_unformed_shard_upgrades_and_forms_it() {
+    let Some(previous) = release("previous") else {
+        return;
+    };
+    let mut machines = Machines::with(&["--durability=adaptive", SMALL_LIMIT]);
+    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = previous.clone());
+    machines.configure(THREE, 1);
+    (0..3).for_each(|machine| machines.start(machine));
+    machines.run("cluster check", "one owner");
+    machines.count(0, 1);
+    // One machine's file has an address that the cluster never had.
+    machines.stop(2);
+    machines.start_new(2, [Some(3), Some(1), Some(2), None], 1);
+    machines.run("wait-normal --all", "");
+    expect(
+        &machines.lab,
+        &["cluster", "add", "1", "--timeout=2"],
+        1,
+        "hasn't joined",
+    );
+
+    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = crate::ELECTRODE.into());
+    for machine in 0..3 {
+        machines.restart(machine);
+        machines.count(0, 2 + machine as u8);
+    }
+    machines.run("cluster add 1", "8192 of 8192 slots have moved");
+    machines.count(1, 5);
 }
