@@ -198,13 +198,14 @@ fn one_command_on_each_machine_restores_the_archive_which_then_begins_anew() {
         let line = ["restore", &path, "--state-dir", &directory, "--replace"];
         expect(&machines.lab, &[&line[..], more].concat(), code, words)
     };
+    let now = humantime::format_rfc3339_millis(std::time::SystemTime::now()).to_string();
     wait_until("the archive", || {
         let check = machines
             .lab
-            .run(&["restore", &path, "--check", "--until", "1s ago"]);
+            .run(&["restore", &path, "--check", "--until", &now]);
         check.status.success()
     });
-    restore(&machines, 0, &["--until", "1s ago"], 1, "stop it first");
+    restore(&machines, 0, &["--until", &now], 1, "stop it first");
     (0..3).for_each(|machine| machines.stop(machine));
     for machine in 0..3 {
         restore(&machines, machine, &[], 0, "The old state is in");
