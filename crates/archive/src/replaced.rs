@@ -24,20 +24,29 @@ pub(super) fn is_foreign(name: &str) -> bool {
 /// Moves the chosen entries into a new subdirectory, and returns that if there were any. After a crash it continues.
 pub fn set_aside(directory: &Path, is_chosen: impl Fn(&str) -> bool) -> Result<Option<PathBuf>> {
     let unfinished = directory.join(UNFINISHED);
-    let move_entries = || {
-        for entry in fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()? {
-            if entry.file_name().to_str().is_some_and(&is_chosen) {
-                fs::create_dir_all(&unfinished)?;
-                fs::rename(entry.path(), unfinished.join(entry.file_name()))?;
-            }
-        }
-        if !unfinished.exists() {
-            return std::io::Result::Ok(None);
-        }
-        let kept = directory.join(format!("{REPLACED}{}", now().0));
+    let finish = || {
+        let names = (now().0..).map(|time| directory.join(format!("{REPLACED}{time}")));
+        let kept = names
+            .into_iter()
+            .find(|it| !it.exists())
+            .expect("the times don't end");
         File::open(&unfinished)?.sync_all()?;
         fs::rename(&unfinished, &kept)?;
-        File::open(directory)?.sync_all().map(|()| Some(kept))
+        File::open(directory)?.sync_all().map(|()| kept)
+    };
+    let move_entries = || {
+        let entries = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
+        let mut names: Vec<_> = entries.iter().map(fs::DirEntry::file_name).collect();
+        names.retain(|name| name.to_str().is_some_and(&is_chosen));
+        // A program that has run since the crash has other files under the same names.
+        if names.iter().any(|name| unfinished.join(name).exists()) {
+            finish()?;
+        }
+        for name in names {
+            fs::create_dir_all(&unfinished)?;
+            fs::rename(directory.join(&name), unfinished.join(name))?;
+        }
+        unfinished.exists().then(finish).transpose()
     };
     move_entries().with_context(|| format!("moving the old files of {}", directory.display()))
 }
@@ -89,4 +98,27 @@ pub fn latest_moments(directory: &Path) -> Vec<(u64, u64)> {
     let ends = manifests.map(|manifest| *manifest.last());
     ends.map(|last| (last.end.0, last.complete_until.0))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_move_continues_and_overwrites_nothing() {
+        for (later, directories) in [("b", 1), ("a", 2)] {
+            let directory = tempfile::tempdir().unwrap();
+            let directory = directory.path();
+            fs::create_dir(directory.join(UNFINISHED)).unwrap();
+            for file in [&format!("{UNFINISHED}/a"), later, "stays"] {
+                fs::write(directory.join(file), "").unwrap();
+            }
+            let kept = set_aside(directory, |name| name.len() == 1)
+                .unwrap()
+                .unwrap();
+            assert!(kept.join("a").exists() && kept.join(later).exists());
+            assert_eq!(fs::read_dir(directory).unwrap().count(), directories + 1);
+            assert_eq!(set_aside(directory, |name| name.len() == 1).unwrap(), None);
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use argh::FromArgs;
 use electrode::ClientKey;
 use electrode_client::GroupKey;
@@ -143,15 +143,17 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         PATIENCE.min(arguments.timeout.0),
     );
     let changes_shards = shares_machines(&file) && !matches!(wish, Wish::List);
-    let lease = match changes_shards {
-        true => {
-            let client = match client_key.clone() {
-                Some(key) => electrode::blocking::Client::connect_with_key(&file, key)?,
-                None => electrode::blocking::Client::connect(&file)?,
-            };
-            Lease::take(client, format!("member {}", words.join(" ")), patience)?
+    // The listing has an address for a lost machine whose name is gone.
+    let client = changes_shards.then(|| {
+        let listed = Listing::of(&file).config;
+        match client_key.clone() {
+            Some(key) => electrode::blocking::Client::connect_with_key(&listed, key),
+            None => electrode::blocking::Client::connect(&listed),
         }
-        false => Lease::default(),
+    });
+    let lease = match client {
+        Some(Ok(client)) => Lease::take(client, format!("member {}", words.join(" ")), patience)?,
+        _ => Lease::default(),
     };
     let file = Listing::of(&file).config;
 
@@ -184,7 +186,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::List => {}
         Wish::Add(place) => {
             let address = place.beside(groups.first())?;
-            let running = running_at(address);
+            let running = running_at(address, &file)?;
             let index = groups.add_learner(address, running)?;
             let start = match running {
                 Some(_) => format!("\nReplica {index} is a learner now. "),
@@ -198,13 +200,13 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
         Wish::Promote(index) => groups.change(Some(index), None, (until, &lease))?,
         Wish::Remove(index) => groups.change(None, Some(index), (until, &lease))?,
         Wish::Replace(index, place) => {
-            groups.expect_member(index)?;
             let address = place.beside(groups.first())?;
-            let running = running_at(address);
+            if groups.is_replaced(index, address)? {
+                return Ok(groups.table());
+            }
+            groups.expect_member(index)?;
+            let running = running_at(address, &file)?;
             if running == Some(index) {
-                eprintln!(
-                    "The replica at {address} has the index {index} too. It takes the old one's place once that is stopped."
-                );
                 groups.await_move(index, address, until)?;
                 return Ok(groups.table());
             }
@@ -222,11 +224,19 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
 }
 
 /// The index of a replica that was started before it was added.
-fn running_at(address: SocketAddr) -> Option<ReplicaId> {
-    let answer = query::ask(&[address], Duration::from_millis(500))
-        .ok()?
-        .pop()?;
-    Some(ReplicaId(answer.report.ok()?.index))
+fn running_at(address: SocketAddr, file: &Config) -> anyhow::Result<Option<ReplicaId>> {
+    let answer = query::ask(&[address], Duration::from_millis(500))?.pop();
+    let Some(report) = answer.and_then(|answer| answer.report.ok()) else {
+        return Ok(None);
+    };
+    if let Some((cluster, own)) = report.cluster.as_ref().zip(file.cluster.as_ref()) {
+        ensure!(
+            cluster.shard == own.own,
+            "{address} is a replica of shard {}: give the address in the new machine's `replica` line",
+            cluster.shard
+        );
+    }
+    Ok(Some(ReplicaId(report.index)))
 }
 
 /// A change of all shards begins only if each one can commit it.

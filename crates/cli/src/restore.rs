@@ -19,6 +19,7 @@ use indicatif::HumanCount;
 use crate::arguments::USAGE;
 use crate::backup::describe;
 use crate::export::write_whole;
+use crate::replica::directories::shards_in;
 
 /// Restore a backup, or a moment of an archive: for a new group, or as a file.
 #[derive(FromArgs, Debug)]
@@ -81,6 +82,12 @@ pub(crate) struct Restore {
 }
 
 pub(crate) fn run(arguments: &Restore) -> ExitCode {
+    if let Some(earlier) = archive::earlier_archives(&arguments.file).last() {
+        eprintln!(
+            "note: this archive began with a restored group. What was written before that restore is in {}",
+            earlier.display()
+        );
+    }
     let (code, error) = match arguments.validate().map(|()| arguments.run()) {
         Ok(Ok(())) => return ExitCode::SUCCESS,
         Ok(Err(error)) => (1, error),
@@ -90,15 +97,6 @@ pub(crate) fn run(arguments: &Restore) -> ExitCode {
     match error.is::<saved::SavedError>() {
         true => eprintln!("electrode restore: {error}"),
         false => eprintln!("electrode restore: {error:#}"),
-    }
-    if let Some(earlier) = archive::earlier_archives(&arguments.file)
-        .last()
-        .filter(|_| code == 1)
-    {
-        eprintln!(
-            "The moments before the last restore are in {}.",
-            earlier.display()
-        );
     }
     ExitCode::from(code)
 }
@@ -196,6 +194,12 @@ impl Restore {
     }
 
     fn give_to(&self, state_dir: &Path) -> Result<()> {
+        ensure!(
+            !self.replace || shards_in(state_dir).is_empty(),
+            "{0} has the states of a cluster's shards, and this is the state of one group: give --state-dir {0}/shard-NUMBER, or \
+             restore the whole cluster's backup",
+            state_dir.display()
+        );
         self.fill(state_dir, |directory| {
             let saved = if self.file.is_dir() {
                 give(&self.state()?, directory)?

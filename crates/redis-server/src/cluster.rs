@@ -52,6 +52,8 @@ pub struct Plan {
     pub others: BTreeMap<Shard, String>,
     /// With a line `shards`, their number on this machine.
     pub shards: Option<Shard>,
+    /// With that line, the addresses that the names of this group's replicas gave lately, by index.
+    pub resolved: Vec<SocketAddr>,
 }
 
 impl Plan {
@@ -68,7 +70,7 @@ impl Plan {
     }
 
     /// With a line `shards`, the plan on the machines of this group's members, which have these addresses. A file may be
-    /// older than the last change of those. Its names stay, since their addresses may change.
+    /// older than the last change of those. A name stays if it gives its member's address, since that may change.
     pub(crate) fn on_machines(&self, epoch: &Epoch, addresses: &[SocketAddr]) -> Option<Plan> {
         self.shards?;
         let written: Vec<&str> = self.addresses.split(' ').collect();
@@ -77,8 +79,9 @@ impl Plan {
             let mut words = vec!["none".to_owned(); places];
             for index in epoch.current().map(|member| member.replica.index()) {
                 let mut address = *addresses.get(index)?;
+                let is_named = self.resolved.get(index) == Some(&address);
                 address.set_port(address.port().checked_sub(self.shard)?.checked_add(shard)?);
-                let name = (written.get(index)).filter(|word| word.parse::<SocketAddr>().is_err());
+                let name = (written.get(index)).filter(|_| is_named);
                 words[index] = match name.and_then(|word| word.rsplit_once(':')) {
                     Some((host, _)) => format!("{host}:{}", address.port()),
                     None => address.to_string(),
@@ -114,6 +117,7 @@ impl From<&electrode_config::Cluster> for Plan {
             shards: Shard::try_from(cluster.shards.len())
                 .ok()
                 .filter(|_| cluster.shares_machines),
+            resolved: Vec::new(),
         }
     }
 }
@@ -384,5 +388,32 @@ impl Coordinator {
         {
             self.purging = Some(turn.ask_own(&Op::Purge));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_config::Config;
+
+    use super::*;
+
+    #[test]
+    fn a_plan_has_the_members_and_only_the_names_that_give_their_addresses() {
+        let text = "replica a:7000\nreplica b:7000\nreplica c:7000\ncluster test\nshards 2\n";
+        let file = Config::parse(text, "file").unwrap().of_shard(1).unwrap();
+        let at = |host: u8| SocketAddr::from(([10, 0, 0, host], 7001));
+        let plan = Plan {
+            resolved: [1, 2, 3].map(at).into(),
+            ..Plan::from(&file.cluster.unwrap())
+        };
+        let addresses = [1, 2, 9, 4].map(at);
+        let mut epoch = Epoch::first(addresses);
+        epoch.members.remove(1);
+        let present = plan.on_machines(&epoch, &addresses).unwrap();
+        assert_eq!(present.addresses, "a:7001 none 10.0.0.9:7001 10.0.0.4:7001");
+        assert_eq!(
+            present.others[&0],
+            "a:7000 none 10.0.0.9:7000 10.0.0.4:7000"
+        );
     }
 }

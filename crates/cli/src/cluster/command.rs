@@ -10,6 +10,7 @@ use argh::FromArgs;
 use electrode_store::cluster::Shard;
 
 use super::lease::Lease;
+use super::listing::Listing;
 use super::moving::{self, Options};
 use super::plan::Goal;
 use super::resize::Resizing;
@@ -152,7 +153,7 @@ fn act(arguments: &Command) -> Result<String> {
 }
 
 fn lease(group: &Group<'_>, words: &[&str]) -> Result<Lease> {
-    let mut first = group.load()?;
+    let mut first = Listing::of(&group.load()?).config;
     if !shares_machines(&first) {
         let shards = Shards::connect(group)?;
         first = all_of(&shards.config).next().map_or(first, |it| it.1);

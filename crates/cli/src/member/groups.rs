@@ -7,6 +7,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode_client::membership::{changed, check_addresses};
 use electrode_client::{Membership, MembershipError};
+use electrode_replica::query::ask;
 use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
 
 use super::{ANSWER, left, table};
@@ -34,8 +35,7 @@ impl Groups {
     pub(super) fn table(&self) -> String {
         let standings = |epoch: &Epoch| {
             epoch
-                .members
-                .iter()
+                .current()
                 .map(|it| (it.replica, it.standing))
                 .collect::<Vec<_>>()
         };
@@ -59,7 +59,17 @@ impl Groups {
         })
     }
 
-    /// Waits until all groups list the machine at this address under an index that another machine had.
+    /// Whether no group has this index any more, and all have a voter at this address.
+    pub(super) fn is_replaced(&self, index: ReplicaId, first: SocketAddr) -> Result<bool> {
+        let mut groups = self.0.iter().zip(self.addresses(first)?);
+        Ok(groups.all(|((.., epoch), address)| {
+            let new = member_at(epoch, &address);
+            epoch.current_member(index).is_none()
+                && new.is_some_and(|it| it.standing == Standing::Voter)
+        }))
+    }
+
+    /// Waits until the machine at this address serves in all groups, under an index that another machine had.
     pub(super) fn await_move(
         &mut self,
         index: ReplicaId,
@@ -67,12 +77,32 @@ impl Groups {
         until: Instant,
     ) -> Result<()> {
         let addresses = self.addresses(first)?;
+        let is_listed = |epoch: &Epoch, address: &str| {
+            member_at(epoch, address).is_some_and(|it| it.replica == index)
+        };
+        ensure!(
+            !(self.0.iter().zip(&addresses))
+                .all(|((.., epoch), address)| is_listed(epoch, address)),
+            "{first}: that is replica {index} already, so there is nothing to replace. A new machine with the old one's index takes its \
+             place without a command"
+        );
+        eprintln!(
+            "The replica at {first} has the index {index} too. It takes the old one's place once that is stopped."
+        );
         for ((name, group, epoch), address) in self.0.iter_mut().zip(addresses) {
-            while member_at(epoch, &address).is_none_or(|member| member.replica != index) {
-                let why = format!("{name}the old replica {index} still runs: stop it");
-                ensure!(Instant::now() < until, MembershipError::NotYet(why));
-                std::thread::sleep(super::PAUSE);
+            loop {
                 *epoch = group.members(ANSWER)?;
+                let answer = ask(&[address.parse()?], ANSWER)?.pop();
+                let why = match answer.and_then(|it| it.report.ok()) {
+                    _ if !is_listed(epoch, &address) => "the old replica keeps its place: stop it",
+                    Some(report) if report.is_ready() => break,
+                    _ => "the new replica hasn't caught up: see `electrode status`",
+                };
+                ensure!(
+                    Instant::now() < until,
+                    MembershipError::NotYet(format!("{name}{why}"))
+                );
+                std::thread::sleep(super::PAUSE);
             }
         }
         Ok(())

@@ -12,6 +12,9 @@ use electrode_replica::saved::{has_state, now};
 /// The directory that becomes that of shard 0 when it has all files of a converted group.
 const CONVERTING: &str = "shard-0.new";
 
+/// The file that exists while `electrode restore --replace` exchanges the state.
+pub(crate) const RESTORING: &str = "restore-unfinished";
+
 /// The names of a replica's files, without their endings. Other files of the directory stay where they are.
 const OF_A_REPLICA: [&str; 8] = [
     "flags",
@@ -29,7 +32,7 @@ pub(crate) fn directory(machine: &Path, shard: u16) -> PathBuf {
     machine.join(format!("shard-{shard}"))
 }
 
-fn number(directory: &Path) -> Option<u16> {
+pub(crate) fn number(directory: &Path) -> Option<u16> {
     directory
         .file_name()?
         .to_str()?

@@ -10,7 +10,7 @@ use electrode_replica::inspect::promises;
 use electrode_replica::saved::has_state;
 
 use super::Replica;
-use super::directories::{convert, directory, is_converting};
+use super::directories::{RESTORING, convert, directory, is_converting};
 use super::supervisor::look_timeout;
 use crate::arguments::config_path;
 use crate::cluster::listing::Listing;
@@ -113,6 +113,14 @@ pub(super) fn prepare(arguments: &mut Replica) -> Result<Option<u16>> {
         return Ok(None);
     };
     let (name, first) = (state_dir.display(), directory(&state_dir, 0));
+    let own = arguments.shard.map(|shard| directory(&state_dir, shard));
+    for directory in own.iter().chain([&state_dir]) {
+        ensure!(
+            !directory.join(RESTORING).exists(),
+            "a restore into {} was interrupted: repeat that command",
+            directory.display()
+        );
+    }
     let count = count(arguments, &config)?;
     match count {
         Some(_) if has_state(&state_dir) || is_converting(&state_dir) => {

@@ -35,6 +35,9 @@ const LOOK: Duration = Duration::from_millis(500);
 /// A shard that can't form starts afresh after so many of those timeouts.
 const PATIENCE: u32 = 10;
 
+/// A removed shard runs on for so long, so that watches get its last changes.
+const GRACE: Duration = Duration::from_secs(2);
+
 /// The variable with the supervisor's process ID.
 const PARENT: &str = "ELECTRODE_SUPERVISOR";
 
@@ -172,6 +175,8 @@ struct Supervisor<'a> {
     /// The request for the cluster's number, and when the next one is due.
     looking: Option<JoinHandle<Option<Outlook>>>,
     look_at: Instant,
+    /// The lower number that the cluster names, and since when.
+    lowered: Option<(u16, Instant)>,
     /// The last error in following that number.
     error: Option<String>,
     /// It has their sockets.
@@ -205,6 +210,7 @@ impl Supervisor<'_> {
             given: count,
             looking: None,
             look_at: Instant::now() + LOOK,
+            lowered: None,
             error: None,
             directory: tempfile::tempdir().context("creating a directory in $TMPDIR")?,
             signals: Receiver::polling(&effects::blocked())?,
@@ -261,6 +267,17 @@ impl Supervisor<'_> {
             Wanted::Exactly(count) => count,
             Wanted::AtLeast(count) | Wanted::ByFile(count) => count.max(running),
         };
+        self.lowered.take_if(|(lower, _)| *lower != count);
+        if count < running
+            && self
+                .lowered
+                .get_or_insert((count, Instant::now()))
+                .1
+                .elapsed()
+                < GRACE
+        {
+            return Ok(());
+        }
         if count > running {
             shards::check_ports(self.arguments, &self.load()?, count)?;
         }

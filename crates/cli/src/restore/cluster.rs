@@ -15,7 +15,7 @@ use indicatif::HumanCount;
 use super::{COUNTERS, Restore, give};
 use crate::backup::write_directory;
 use crate::export::write_whole;
-use crate::replica::directories::{directory, record};
+use crate::replica::directories::{directory, number, record};
 
 pub(super) fn run(arguments: &Restore) -> Result<()> {
     if arguments.check && !arguments.has_moment() {
@@ -48,6 +48,11 @@ pub(super) fn run(arguments: &Restore) -> Result<()> {
         })?;
         println!("{}: a backup of {} shards", path.display(), cuts.len());
     } else if let Some(state_dir) = &arguments.state_dir {
+        ensure!(
+            !arguments.replace || number(state_dir).is_none(),
+            "{} is the directory of one shard: give --state-dir the directory above it, or restore that shard's file",
+            state_dir.display()
+        );
         arguments.fill(state_dir, |machine| give_all(&cuts, machine))?;
         let name = state_dir.display();
         println!(

@@ -5,10 +5,13 @@ use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use electrode_archive::{latest_moments, set_aside};
 
-use crate::replica::directories::{directory, is_state, lock, shards_in};
+use crate::replica::directories::{RESTORING, directory, is_state, lock, shards_in};
+
+/// The subdirectory that gets the new state first.
+const NEW: &str = "restore.new";
 
 /// An archive of a running group advances within this time.
 const ADVANCES: Duration = Duration::from_secs(3);
@@ -29,6 +32,14 @@ pub(super) fn await_last_moment(archive: &Path) -> Result<()> {
          --until a time that has passed",
         archive.display()
     )
+}
+
+fn state_in(directory: &Path) -> std::io::Result<Vec<String>> {
+    let entries = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
+    let names = entries
+        .into_iter()
+        .filter_map(|it| it.file_name().into_string().ok());
+    Ok(names.filter(|name| is_state(name)).collect())
 }
 
 /// Has `fill` restore into an empty directory. The old state is moved only when that has succeeded.
@@ -52,23 +63,37 @@ pub(super) fn run(state_dir: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> R
     for directory in &locked {
         give(&directory.join("lock"), directory).with_context(writing)?;
     }
-    let mut builder = tempfile::Builder::new();
-    let new = builder
-        .prefix(".restore-")
-        .tempdir_in(state_dir)
-        .with_context(writing)?;
-    give(new.path(), state_dir).with_context(writing)?;
-    fill(new.path())?;
-    let kept = set_aside(state_dir, is_state)?;
-    let install = || {
-        for entry in fs::read_dir(new.path())?.collect::<std::io::Result<Vec<_>>>()? {
-            if entry.file_name().to_str().is_some_and(is_state) {
-                fs::rename(entry.path(), state_dir.join(entry.file_name()))?;
-            }
-        }
-        File::open(state_dir)?.sync_all()
+    let device = |path: &Path| {
+        fs::symlink_metadata(path)
+            .map(|it| it.dev())
+            .with_context(writing)
     };
-    install().with_context(|| format!("{}; repeat the command", writing()))?;
+    for name in state_in(state_dir).with_context(writing)? {
+        ensure!(
+            device(&state_dir.join(&name))? == device(&state_dir.join("."))?,
+            "{name} in {} is a mount point, so it can't be moved: empty it, and restore without --replace",
+            state_dir.display()
+        );
+    }
+    let (new, marker) = (state_dir.join(NEW), state_dir.join(RESTORING));
+    // An interrupted command may have left one.
+    let _ = fs::remove_dir_all(&new);
+    let created = fs::create_dir(&new).and_then(|()| give(&new, state_dir));
+    let filled = created.with_context(writing).and_then(|()| fill(&new));
+    filled.inspect_err(|_| drop(fs::remove_dir_all(&new)))?;
+    let sync = || File::open(state_dir)?.sync_all();
+    let exchange = || {
+        File::create(&marker).and_then(|_| sync())?;
+        let kept = set_aside(state_dir, is_state)?;
+        for name in state_in(&new)? {
+            fs::rename(new.join(&name), state_dir.join(name))?;
+        }
+        sync()?;
+        fs::remove_dir_all(&new)?;
+        fs::remove_file(&marker).and_then(|()| sync())?;
+        anyhow::Ok(kept)
+    };
+    let kept = exchange().with_context(|| format!("{}; repeat the command", writing()))?;
     if let Some(kept) = kept {
         println!(
             "The old state is in {}: delete it when you no longer need it.",

@@ -16,7 +16,7 @@ use crate::RequestError;
 /// How long the other groups' changes wait for a group, and the pause between two requests for the list of groups.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// How often a group is asked whether it is drained. A removed shard runs for longer than that without slots.
+/// How often a group is asked whether it is drained. A removed shard runs on for 2 s.
 const DRAIN_CHECK: Duration = Duration::from_millis(100);
 
 const NO_LIST: &str = "ERR the group doesn't name its cluster's shards: it has to have joined, and to run 0.4.0 or later";

@@ -88,6 +88,7 @@ fn plan(shard: Shard, address: usize, list: &[usize], founders: Shard) -> Plan {
         name: "sim".into(),
         // Clusters of two founders share their limits, as with a line `shards`.
         shards: (founders == 2).then_some(founders),
+        resolved: Vec::new(),
         shard,
         map: SlotMap::first(|slot| slot / SLOTS.div_ceil(founders)),
         addresses: address.to_string(),

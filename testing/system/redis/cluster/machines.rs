@@ -108,13 +108,16 @@ impl Machines {
         fs::write(&own, self.file(machines, shards)).unwrap();
         let usual = self.lab.command(machine);
         let mut command = std::process::Command::new(usual.get_program());
-        for word in usual.get_args() {
-            command.arg(if word == self.lab.config() {
-                own.as_os_str()
-            } else {
-                word
-            });
+        let index = machines.iter().position(|it| *it == Some(machine)).unwrap();
+        let mut words: Vec<_> = usual.get_args().map(ToOwned::to_owned).collect();
+        for (flag, value) in [
+            ("--config", own.into()),
+            ("--index", index.to_string().into()),
+        ] {
+            let at = words.iter().position(|word| word == flag).unwrap();
+            words[at + 1] = value;
         }
+        command.args(words);
         for (name, value) in usual.get_envs() {
             match value {
                 Some(value) => command.env(name, value),

@@ -17,8 +17,9 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use crate::cluster::{Groups, Outgoing, Plan, is_read};
 
-/// How often the configuration is read.
+/// How often the configuration is read, and how often the names of a line `shards` are resolved.
 const READ_EVERY: Duration = Duration::from_secs(1);
+const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 
 type Ended = (u64, Result<Vec<u8>, String>);
 
@@ -125,19 +126,30 @@ impl Shared {
         (file, own): (&Path, Option<(Shard, PathBuf)>),
         requests: &Receiver<Request>,
     ) {
-        let (mut config, mut error, mut read_at) = (None, None, Instant::now());
+        let (mut known, mut error, mut read_at) = (None, None, Instant::now());
+        let (mut resolved, mut resolve_at) = (Vec::new(), Instant::now());
         loop {
             if read_at <= Instant::now() {
                 read_at = Instant::now() + READ_EVERY;
-                let cluster_of = |file: Config| match &own {
-                    Some((shard, state_dir)) => of_local_shard(&file, state_dir, *shard)?.cluster,
-                    None => file.cluster,
+                let plan_of = |file: Config| {
+                    let Some((shard, state_dir)) = &own else {
+                        return file.cluster.as_ref().map(Plan::from);
+                    };
+                    let group = of_local_shard(&file, state_dir, *shard)?;
+                    if group.has_names() && resolve_at <= Instant::now() {
+                        resolved = group.resolve_known().map(|it| it.0).unwrap_or_default();
+                        resolve_at = Instant::now() + RESOLVE_EVERY;
+                    }
+                    Some(Plan {
+                        resolved: resolved.clone(),
+                        ..Plan::from(&group.cluster?)
+                    })
                 };
-                match Config::load(file).map(cluster_of) {
-                    Ok(new) if config.as_ref() != Some(&new) => {
-                        let plan = Some(new.as_ref().map(Plan::from));
+                match Config::load(file).map(plan_of) {
+                    Ok(new) if known.as_ref() != Some(&new) => {
+                        let plan = Some(new.clone());
                         self.tell(|state| (state.plan, state.sessions) = (plan, BTreeMap::new()));
-                        config = Some(new);
+                        known = Some(new);
                     }
                     Ok(_) => error = None,
                     Err(new) if error.as_ref() != Some(&new) => {

@@ -163,6 +163,7 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
         let plan = Plan {
             name: NAME.into(),
             shards: None,
+            resolved: Vec::new(),
             shard,
             map: SlotMap::first(|slot| Shard::from(slot >= boundary)),
             addresses: format!("host:{shard}"),

@@ -114,15 +114,44 @@ fn an_unformed_shard_lets_a_machine_be_removed_and_then_forms_without_it() {
 }
 
 #[test]
+fn a_machine_with_the_old_index_replaces_one_that_is_stopped() {
+    let mut machines = running(&[], 2);
+    let [old, new] = [2, 3].map(|machine| machines.ip(machine));
+    for (address, words) in [
+        (format!("{old}:17000"), "nothing to replace"),
+        (format!("{old}:17001"), "a replica of shard 1"),
+    ] {
+        expect(
+            &machines.lab,
+            &["member", "replace", "2", &address],
+            2,
+            words,
+        );
+    }
+    machines.start_new(3, [Some(0), Some(1), Some(3), None], 1);
+    machines.lab.wait_logged(3, "shard 1");
+    let mut replace = Background::start(
+        &machines.lab,
+        &["member", "replace", "2", &format!("{new}:17000")],
+    );
+    replace.wait_printed("once that is stopped", 1);
+    machines.stop(2);
+    replace.expect_end(0, &format!("2   voter    {new}:17000"));
+    machines.run("cluster add 2", "shard 2 has joined");
+    machines.count(3, 2);
+}
+
+#[test]
 fn a_failed_add_undoes_itself() {
     let machines = running(&[], 1);
-    // The shard can't create its directory.
-    fs::write(machines.lab.state_dir(1).join("shard-1"), "").unwrap();
+    // Its shard 0 replies, but it starts no further one.
+    signal(machines.pid(1), Signal::SIGSTOP);
     let add = ["cluster", "add", "1", "--timeout=2"];
     wait_until("the failure", || {
         let errors = machines.lab.run(&add).stderr;
         String::from_utf8_lossy(&errors).contains("has 1 shards again")
     });
+    signal(machines.pid(1), Signal::SIGCONT);
     machines.run("cluster check", "one owner");
     wait_until("the retirement", || {
         (0..3).all(|machine| !machines.has_shard(machine, 1))
@@ -207,6 +236,27 @@ fn one_command_on_each_machine_restores_the_archive_which_then_begins_anew() {
     });
     restore(&machines, 0, &["--until", &now], 1, "stop it first");
     (0..3).for_each(|machine| machines.stop(machine));
+    let first = machines.lab.state_dir(0).display().to_string();
+    let one_shard = archive
+        .files("shard-1-")
+        .pop()
+        .unwrap()
+        .display()
+        .to_string();
+    let wrong = ["restore", &one_shard, "--state-dir", &first, "--replace"];
+    expect(&machines.lab, &wrong, 1, "/shard-NUMBER");
+    // A command was killed after it had moved one shard.
+    let first = machines.lab.state_dir(0);
+    fs::write(first.join("restore-unfinished"), "").unwrap();
+    fs::create_dir(first.join("replaced-unfinished")).unwrap();
+    fs::rename(
+        first.join("shard-1"),
+        first.join("replaced-unfinished/shard-1"),
+    )
+    .unwrap();
+    machines.start(0);
+    assert_eq!(machines.running[0].take().unwrap().wait(), Some(2));
+    machines.lab.wait_logged(0, "was interrupted: repeat");
     for machine in 0..3 {
         restore(&machines, machine, &[], 0, "The old state is in");
         machines.start(machine);
@@ -215,6 +265,19 @@ fn one_command_on_each_machine_restores_the_archive_which_then_begins_anew() {
     machines.count(2, 2);
     archiver.wait_printed("a new archive begins", 1);
     archiver.wait_printed("saved a checkpoint", 4);
+    wait_until("the new archive", || {
+        machines
+            .lab
+            .run(&["restore", &path, "--check"])
+            .status
+            .success()
+    });
+    expect(
+        &machines.lab,
+        &["restore", &path, "--check"],
+        0,
+        "began with a restored group",
+    );
 
     // A cluster that starts empty doesn't displace the archive.
     for machine in 0..3 {

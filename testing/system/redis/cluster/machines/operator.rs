@@ -80,7 +80,6 @@ impl Operator {
             "repeat",
             "add one first",
             "Only the last",
-            "no member",
             "the next one is",
         ];
         let has_remedy = remedies.iter().any(|words| errors.contains(words));
@@ -143,7 +142,7 @@ impl Operator {
             // Another command comes between the two attempts.
             let line = self.choose();
             self.finish(&line, 4);
-            self.finish(&self.replacement(), patience().as_secs());
+            assert!(self.finish(&self.replacement(), patience().as_secs()));
             let members = expect(&self.machines.lab, &["member", "list"], 0, "3   voter");
             assert_eq!(members.matches("epoch").count(), 1, "{members}");
             assert_eq!(members.matches("voter").count(), 3, "{members}");
