@@ -3,10 +3,9 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use electrode::blocking::Client;
 use electrode::{ClientKey, Config, RequestError};
 use electrode_redis_machine::settings::shared::admin_ops;
 use electrode_redis_server::cluster::Change;
@@ -17,6 +16,7 @@ use electrode_store::error_kind::{ErrorKind, without_generic_code};
 use crate::arguments::{USAGE, client_key, config_path};
 use crate::cluster::catalog;
 use crate::cluster::listing::Listing;
+use crate::environment::{Client, Instant, sleep};
 use crate::output::conclude;
 use crate::replica::key::{credentials, group_keys};
 
@@ -138,7 +138,7 @@ pub(crate) fn run_at(
         match request(client, &commands, complete) {
             // A group takes a moment for its level after an upgrade, and at any start for the replicas' reports.
             Err(Failure::TooOld | Failure::NotYet(_)) if Instant::now() < until => {
-                std::thread::sleep(RETRY);
+                sleep(RETRY);
             }
             done => return Ok(done?),
         }

@@ -17,8 +17,9 @@ use electrode_archive::{
 use electrode_wire::Keys;
 
 use crate::arguments::{USAGE, config_path};
-use crate::cluster::listing::ask;
-use crate::cluster::{Lister, report_of, shares_machines};
+use crate::cluster::listing::{Listing, ask};
+use crate::cluster::{report_of, shard_list, shares_machines};
+use crate::environment::ShardList;
 use crate::member::config_and_keys;
 use crate::output::conclude;
 use crate::signals::StopSignal;
@@ -209,13 +210,16 @@ impl Archive {
             );
             return Ok(());
         }
-        let mut known: Option<(Config, Keys, Lister)> = None;
+        let mut known: Option<(Config, Keys, ShardList)> = None;
         let load = &mut || {
             let (config, keys) =
                 config_and_keys(self.config.clone(), self.group_key_file.as_deref())?;
             let lister = match known.take().filter(|it| (&it.0, it.1) == (&config, keys)) {
                 Some((.., lister)) => lister,
-                None => Lister::new(&config, ClientKey::of_group(keys.own).as_ref())?,
+                None => shard_list(
+                    &Listing::of(&config),
+                    ClientKey::of_group(keys.own).as_ref(),
+                )?,
             };
             let (whole, present) = lister.list();
             known = Some((config, keys, lister));

@@ -17,12 +17,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use electrode::store::Store;
 use electrode::{Client, ClientKey, Config};
 use electrode_store::cluster::{Op, Report, Shard, SlotMap, Standing};
 
 use electrode_redis_server::cluster::Fetched;
 use listing::Listing;
+
+use crate::environment::ShardList;
 
 /// The pause before the groups are asked again whether they agree.
 const RETRY: Duration = Duration::from_millis(100);
@@ -82,7 +83,7 @@ pub(crate) fn all_covered(
     let listing = Listing::of(config);
     let Listing { config, source, .. } = &listing;
     if shares_machines(config) && !matches!(source, listing::Source::Catalog(_)) {
-        let lacking = Lister::new(config, key)?
+        let lacking = shard_list(&listing, key)?
             .list()
             .1
             .into_iter()
@@ -115,26 +116,16 @@ pub(crate) fn fetch_report(client: &Client) -> Result<Option<Fetched>, electrode
     Ok(Fetched::decode(&result))
 }
 
-/// Asks a cluster for its shards.
-pub(crate) struct Lister(Store);
-
-impl Lister {
-    pub(crate) fn new(config: &Config, key: Option<&ClientKey>) -> Result<Lister> {
-        Lister::of(&Listing::of(config), key)
-    }
-
-    fn of(Listing { config, .. }: &Listing, key: Option<&ClientKey>) -> Result<Lister> {
-        ensure!(
-            config.cluster.is_some(),
-            "the configuration has no `cluster` line"
-        );
-        Ok(Lister(Store::new(client(config, key)?)))
-    }
-
-    /// The configuration with all shards that the cluster has ever named, and those that it names now, if it replies.
-    pub(crate) fn list(&self) -> (Config, Vec<Shard>) {
-        smol::block_on(self.0.whole_config()).expect("it has a cluster")
-    }
+/// A session in which to ask a cluster for its shards.
+pub(crate) fn shard_list(
+    Listing { config, .. }: &Listing,
+    key: Option<&ClientKey>,
+) -> Result<ShardList> {
+    ensure!(
+        config.cluster.is_some(),
+        "the configuration has no `cluster` line"
+    );
+    ShardList::connect(config, key)
 }
 
 /// The configuration of each shard in it.
@@ -152,7 +143,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Result<Cluster> {
         let mut groups = BTreeMap::new();
-        for (shard, config) in all_of(&Lister::new(config, key)?.list().0) {
+        for (shard, config) in all_of(&shard_list(&Listing::of(config), key)?.list().0) {
             let client = client(&config, key)?.with_deadline(timeout);
             groups.insert(shard, (config, client));
         }

@@ -15,6 +15,8 @@ mod demo;
 mod dev;
 mod doctor;
 mod dump;
+#[cfg_attr(test, path = "../../../testing/operator/environment.rs")]
+mod environment;
 mod escape;
 mod export;
 mod import;
@@ -28,6 +30,9 @@ mod replica;
 mod restore;
 mod settings;
 mod signals;
+#[cfg(test)]
+#[path = "../../../testing/operator/mod.rs"]
+mod simulator;
 mod status;
 mod supervised;
 mod transfer_primary;

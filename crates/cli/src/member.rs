@@ -6,16 +6,16 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use argh::FromArgs;
 use electrode::ClientKey;
 use electrode_client::GroupKey;
+use electrode_client::MembershipError;
 use electrode_client::membership::{as_config, check_addresses};
-use electrode_client::{Membership, MembershipError};
 use electrode_config::{Config, ResolveError, with_own_replicas};
-use electrode_replica::query::{self, Health, ask_group};
+use electrode_replica::query::Health;
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId};
 use electrode_wire::{Key, Keys};
 
@@ -24,6 +24,7 @@ use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::lease::Lease;
 use crate::cluster::listing::Listing;
 use crate::cluster::{all_covered, shares_machines};
+use crate::environment::{Client, Instant, Membership, ask, ask_group, sleep};
 use crate::output::conclude;
 use crate::replica::key::{credentials, group_keys};
 use groups::Groups;
@@ -125,7 +126,7 @@ pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, Resolv
 }
 
 /// Does what the words say; returns what is printed.
-fn act(arguments: &Member) -> anyhow::Result<String> {
+pub(crate) fn act(arguments: &Member) -> anyhow::Result<String> {
     let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
     let wish = match words.as_slice() {
         ["list"] => Wish::List,
@@ -147,8 +148,8 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
     let client = changes_shards.then(|| {
         let listed = Listing::of(&file).config;
         match client_key.clone() {
-            Some(key) => electrode::blocking::Client::connect_with_key(&listed, key),
-            None => electrode::blocking::Client::connect(&listed),
+            Some(key) => Client::connect_with_key(&listed, key),
+            None => Client::connect(&listed),
         }
     });
     let lease = match client {
@@ -225,7 +226,7 @@ fn act(arguments: &Member) -> anyhow::Result<String> {
 
 /// The index of a replica that was started before it was added.
 fn running_at(address: SocketAddr, file: &Config) -> anyhow::Result<Option<ReplicaId>> {
-    let answer = query::ask(&[address], Duration::from_millis(500))?.pop();
+    let answer = ask(&[address], Duration::from_millis(500))?.pop();
     let Some(report) = answer.and_then(|answer| answer.report.ok()) else {
         return Ok(None);
     };
@@ -246,9 +247,9 @@ fn await_quorum(addresses: &[SocketAddr], timeout: Duration) -> anyhow::Result<(
         let health = Health::of(&ask_group(addresses, Duration::from_millis(500))?);
         match health.serves() {
             true => return Ok(()),
-            false if Instant::now() < until => std::thread::sleep(PAUSE),
+            false if Instant::now() < until => sleep(PAUSE),
             false => bail!(MembershipError::NotYet(format!(
-                "{health}. No shard was changed"
+                "{health}. No shard was changed: start the machines that `electrode status` misses, and repeat the command"
             ))),
         }
     }

@@ -3,7 +3,7 @@
 #[cfg(feature = "mimalloc")]
 mod allocator;
 mod app;
-mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod directories;
 mod flags;
 pub(crate) mod key;
@@ -13,7 +13,8 @@ mod reserve;
 mod resources;
 mod resp;
 mod sentinel;
-mod shard_count;
+pub(crate) mod shard_count;
+pub(crate) mod shard_set;
 mod shards;
 mod signals;
 mod spool;
@@ -394,7 +395,7 @@ impl Checked {
     fn new(arguments: &Replica) -> anyhow::Result<Checked> {
         let file = Config::load(config_path(arguments.config.clone()))?;
         let config = shards::of_shard(
-            shards::with_present_machines(file, arguments),
+            shards::file_at_start(file, arguments),
             &shards::machine_of(arguments),
             arguments.shard,
         )?;

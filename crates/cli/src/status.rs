@@ -12,10 +12,11 @@ use std::time::Duration;
 use anyhow::Context;
 use argh::FromArgs;
 use electrode_config::Config;
-use electrode_replica::query::{self, Answer, Health};
+use electrode_replica::query::{Answer, Health};
 
 use crate::arguments::{Time, config_path};
 use crate::cluster::listing::Listing;
+use crate::environment::ask_group;
 
 /// The interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -53,7 +54,7 @@ pub(crate) struct Status {
 
 /// What the exit code reports, the worst last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
+pub(crate) enum Verdict {
     Healthy,
     NeedsOperator,
     Down,
@@ -93,13 +94,16 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
     }
 }
 
-/// Asks once and prints the answers. Returns also whether there is still a reader.
-fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Verdict, bool)> {
+/// Asks once, and returns the answers as text.
+pub(crate) fn describe(
+    arguments: &Status,
+    patience: Duration,
+) -> anyhow::Result<(Verdict, String)> {
     let config = Config::load(config_path(arguments.config.clone()))?;
     let listing = Listing::within(&config, patience);
     let config = &listing.config;
     let addresses = crate::member::known_addresses(config)?;
-    let answers = query::ask_group(&addresses, patience)?;
+    let answers = ask_group(&addresses, patience)?;
     let health = Health::of(&answers);
     let groups = cluster::ask(&listing, &answers, patience);
     let verdict = Verdict::of(&health).max(cluster::verdict(config, &groups));
@@ -114,6 +118,12 @@ fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Verdict, bool
         let others = name.map(|it| cluster::render(it, &groups));
         table::render(&answers, &health) + &others.unwrap_or_default()
     };
+    Ok((verdict, text))
+}
+
+/// Asks once and prints the answers. Returns also whether there is still a reader.
+fn show(arguments: &Status, patience: Duration) -> anyhow::Result<(Verdict, bool)> {
+    let (verdict, text) = describe(arguments, patience)?;
     let mut out = std::io::stdout().lock();
     let mut page = format!("{}\n", text.trim_end());
     if arguments.watch && !arguments.json && out.is_terminal() {

@@ -71,7 +71,8 @@ impl Plan {
 
     /// With a line `shards`, the plan on the machines of this group's members, which have these addresses. A file may be
     /// older than the last change of those. A name stays if it gives its member's address, since that may change.
-    pub(crate) fn on_machines(&self, epoch: &Epoch, addresses: &[SocketAddr]) -> Option<Plan> {
+    #[must_use]
+    pub fn on_machines(&self, epoch: &Epoch, addresses: &[SocketAddr]) -> Option<Plan> {
         self.shards?;
         let written: Vec<&str> = self.addresses.split(' ').collect();
         let places = epoch.current().map(|it| it.replica.index() + 1).max()?;

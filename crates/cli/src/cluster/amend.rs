@@ -1,8 +1,6 @@
 //! The changes of a cluster that move no slot.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::{Result, bail};
 use electrode_store::cluster::{Amendment, Reply, Shard};
@@ -11,6 +9,7 @@ use super::RETRY;
 use super::check::{State, differences, refuse};
 use super::shards::Shards;
 use crate::admin_request::Failure;
+use crate::environment::{Instant, sleep};
 
 fn send(shards: &Shards, shard: Shard, amendment: &Amendment) -> Result<()> {
     match shards.send(shard, amendment.encode(0))? {
@@ -71,7 +70,7 @@ pub(super) fn wait_shared(shards: &Shards) -> Result<()> {
                     "{problem}: `electrode status` says why"
                 )))
             }
-            Some(_) => thread::sleep(RETRY),
+            Some(_) => sleep(RETRY),
         }
     }
 }

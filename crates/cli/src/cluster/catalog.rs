@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::{Client, ClientKey, Config};
@@ -16,6 +15,7 @@ use super::fetch_report;
 use super::shards::Shards;
 use super::{RETRY, client};
 use crate::admin_request::{Failure, random};
+use crate::environment::{Instant, sleep};
 
 pub(super) const NO_CATALOG: &str = "the cluster has no catalog: upgrade all replicas to 0.5.0, and if 0.3.0 has created it, run `electrode cluster share`";
 
@@ -91,7 +91,7 @@ pub(crate) fn wait_copied(clients: &BTreeMap<Shard, Client>, timeout: Duration) 
                 Instant::now() < until,
                 "shard {shard} lacks the cluster's functions: `electrode status` says why"
             );
-            thread::sleep(RETRY);
+            sleep(RETRY);
         }
     }
     Ok(())
@@ -127,7 +127,7 @@ pub(super) fn at_owner(shards: &Shards, action: Option<&Action>) -> Result<()> {
         if done.is_ok() || Instant::now() >= until {
             return done;
         }
-        thread::sleep(RETRY);
+        sleep(RETRY);
     }
 }
 

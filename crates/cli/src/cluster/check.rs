@@ -1,9 +1,7 @@
 //! Compares the states of all shards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::Result;
 use electrode_redis_machine::settings::catalog::LIMITS;
@@ -17,6 +15,7 @@ use super::listing::{self, ask, idle_remedy};
 use super::settings::Settings;
 use super::shards::Shards;
 use crate::admin_request::Failure;
+use crate::environment::{Instant, print, sleep};
 use crate::status::table::aligned;
 
 /// What all shards report.
@@ -37,7 +36,7 @@ impl State {
             if problems.is_empty() || has_lost || Instant::now() >= until {
                 return Ok((state, problems));
             }
-            thread::sleep(RETRY);
+            sleep(RETRY);
         }
     }
 
@@ -101,7 +100,10 @@ impl State {
     /// The first slot that isn't served by its latest owner alone.
     fn unserved(&self) -> Option<String> {
         let map = self.map()?;
-        (0..SLOTS).find_map(|slot| {
+        let maps = self.members().map(|(_, it)| &it.map).chain([&map]);
+        let ranges = maps.flat_map(SlotMap::owners);
+        let first_slots: BTreeSet<_> = ranges.map(|(slots, _)| *slots.start()).collect();
+        first_slots.into_iter().find_map(|slot| {
             let owner = map.owner(slot);
             let serving = self.members().filter(|(shard, it)| it.map.owner(slot) == *shard);
             match serving.map(|(shard, _)| shard).collect::<Vec<_>>()[..] {
@@ -164,14 +166,14 @@ pub(super) fn refuse_unconfirmed_loss(
 pub(super) fn run(connect: impl Fn() -> Result<Shards>) -> Result<String> {
     let (began, mut shards) = (Instant::now(), connect()?);
     while !shards.idle.is_empty() && began.elapsed() < shards.timeout {
-        thread::sleep(RETRY);
+        sleep(RETRY);
         shards = connect()?;
     }
     let shards = &shards;
     let (state, mut problems) = State::settled(shards)?;
     let idle = shards.idle.iter();
     problems.extend(idle.map(|shard| format!("shard {shard}: {}", idle_remedy(*shard))));
-    crate::output::print(state.table().as_bytes())?;
+    print(state.table().as_bytes())?;
     refuse(&problems)?;
     let mut text = String::from("\n");
     match differences(shards) {

@@ -77,7 +77,7 @@ pub(crate) fn run(arguments: &Command) -> ExitCode {
     finish("cluster", act(arguments))
 }
 
-fn act(arguments: &Command) -> Result<String> {
+pub(crate) fn act(arguments: &Command) -> Result<String> {
     let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
     ensure!(
         arguments.rate_mib.is_none_or(|rate| rate >= 0.001),
@@ -110,8 +110,10 @@ fn act(arguments: &Command) -> Result<String> {
         })
     };
     let resizing = || Resizing::new(&group, options, memory_limit);
-    let move_slots =
-        |goal: &Goal| options().and_then(|it| moving::run(&connect()?, goal, &[], &it));
+    let move_slots = |goal: &Goal| {
+        let options = options()?;
+        (options.lease).explain(moving::run(&connect()?, goal, &[], &options))
+    };
     match words[..] {
         ["check"] => check::run(connect),
         ["add", ref shards @ ..] if !shards.is_empty() => {

@@ -3,16 +3,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
-use electrode::blocking::Client;
 use electrode_store::batch::Commands;
 
 use super::RETRY;
 use crate::admin_request::{Failure, random, request};
+use crate::environment::{Client, Instant, Periodic, sleep};
 
 /// How long a lease lasts, and how often it is renewed.
 const DURATION: Duration = Duration::from_secs(3);
@@ -46,7 +44,7 @@ impl Holder {
 
 /// The default is for a command that changes nothing.
 #[derive(Default)]
-pub(crate) struct Lease(Option<(Arc<Holder>, Sender<()>, JoinHandle<()>)>);
+pub(crate) struct Lease(Option<(Arc<Holder>, Periodic)>);
 
 impl Lease {
     /// Waits for so long until no other command has the lease of this group. `line` follows the word `electrode`.
@@ -64,19 +62,11 @@ impl Lease {
                     "`electrode {other}` is running: let it end, or interrupt it, and then repeat this command. Nothing was changed"
                 )));
             }
-            thread::sleep(RETRY);
+            sleep(RETRY);
         }
-        let ((running, ended), own) = (mpsc::channel(), Arc::clone(&holder));
-        let renew = move || {
-            while ended.recv_timeout(RENEWAL) == Err(RecvTimeoutError::Timeout)
-                && own.ask(DURATION).is_none()
-            {}
-        };
-        Ok(Lease(Some((
-            holder,
-            running,
-            thread::Builder::new().spawn(renew)?,
-        ))))
+        let own = Arc::clone(&holder);
+        let renewing = Periodic::start(RENEWAL, move || own.ask(DURATION).is_none())?;
+        Ok(Lease(Some((holder, renewing))))
     }
 
     /// Fails if another command has run since this one began. Call it before each change.
@@ -92,13 +82,18 @@ impl Lease {
         }
         Ok(())
     }
+
+    /// A command's outcome. If another command has run meanwhile, that is the cause of its failure.
+    pub(crate) fn explain<T>(&self, outcome: Result<T>) -> Result<T> {
+        outcome.map_err(|error| self.confirm().err().unwrap_or(error))
+    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some((holder, running, renewing)) = self.0.take() {
-            drop(running);
-            if renewing.join().is_ok() && holder.has_held.load(Relaxed) {
+        if let Some((holder, renewing)) = self.0.take() {
+            drop(renewing);
+            if holder.has_held.load(Relaxed) {
                 holder.ask(Duration::ZERO);
             }
         }

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::thread;
 use std::time::Duration;
 
 use electrode::Config;
 use electrode_config::{with_machines, with_shards};
 use electrode_replica::ClusterReport;
-use electrode_replica::query::{Answer, Health, ask_group};
+use electrode_replica::query::{Answer, Health};
 use electrode_store::cluster::Shard;
 
 use super::shard_count;
+use crate::environment::{ask_group, concurrently};
 
 /// How long a shard may take to reply, unless the command has a timeout for that.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
@@ -79,14 +79,7 @@ fn idle(config: &Config, report: &ClusterReport, timeout: Duration) -> BTreeMap<
             },
         ))
     };
-    thread::scope(|scope| {
-        let threads: Vec<_> = empty
-            .map(|shard| scope.spawn(move || look(shard)))
-            .collect();
-        let each = threads.into_iter();
-        each.filter_map(|thread| thread.join().expect("it doesn't panic"))
-            .collect()
-    })
+    concurrently(empty, look).into_iter().flatten().collect()
 }
 
 /// The status of a group's replicas; none if they can't be asked.

@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt::Write as _;
-use std::io::Write as _;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use electrode_store::cluster::{Op, Phase, Ranges, Reply, Shard, SlotMap};
 use electrode_store::error_kind::without_generic_code;
-use electrode_store::slot::SLOTS;
 use indicatif::HumanBytes;
 
 use super::check::{State, refuse, refuse_unconfirmed_loss};
@@ -19,8 +17,9 @@ use super::lease::Lease;
 use super::plan::{Goal, Transfer, plan, ranges};
 use super::settings::Settings;
 use super::shards::Shards;
-use super::{RETRY, amend, catalog, shares_machines};
+use super::{RETRY, amend, catalog};
 use crate::admin_request::Failure;
+use crate::environment::{Instant, print, sleep};
 
 /// The most that one move takes, in slots and in estimated bytes.
 const MOVE_SLOTS: usize = 1024;
@@ -38,7 +37,7 @@ pub(super) struct Options {
 
 /// Prints a line. The moves go on if nobody reads it.
 pub(super) fn report(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{line}");
+    let _ = print(format!("{line}\n").as_bytes());
 }
 
 /// `absent` are shards that don't run yet, for a plan.
@@ -104,7 +103,8 @@ pub(super) fn run(
 
 /// The owner of each slot.
 fn owners(map: &SlotMap) -> Vec<Shard> {
-    (0..SLOTS).map(|slot| map.owner(slot)).collect()
+    let each = |(slots, owner): (RangeInclusive<u16>, Shard)| vec![owner; slots.len()];
+    Vec::from_iter(map.owners().into_iter().map(each)).concat()
 }
 
 /// How far a plan has come.
@@ -131,7 +131,7 @@ impl Progress {
         let at_once = ((move_bytes / slot_bytes) as usize).clamp(1, MOVE_SLOTS);
         // From the end, so that the source keeps adjacent slots.
         for part in transfer.slots.rchunks(at_once) {
-            thread::sleep(self.due.saturating_duration_since(Instant::now()));
+            sleep(self.due.saturating_duration_since(Instant::now()));
             let seconds = rate.map_or(0.0, |rate| slot_bytes * part.len() as f64 / rate);
             self.due = Instant::now() + Duration::from_secs_f64(seconds);
             options.lease.confirm()?;
@@ -173,7 +173,7 @@ impl Progress {
         for shard in shards.numbers() {
             let is_drained = goal.drained.contains(&shard);
             match self.owners.iter().filter(|owner| **owner == shard).count() {
-                0 if is_drained && shares_machines(&shards.config) => {}
+                0 if is_drained && shards.shares_machines => {}
                 0 if is_drained => {
                     let _ = writeln!(
                         text,
@@ -218,7 +218,7 @@ fn at_rest(shards: &Shards) -> Result<State> {
                 "waiting for the moves that shard {shard} has begun"
             ));
         }
-        thread::sleep(RETRY);
+        sleep(RETRY);
     }
 }
 
@@ -298,7 +298,7 @@ fn move_slots(shards: &Shards, source: Shard, target: Shard, slots: &Ranges) -> 
                 shards.survey(target)?;
                 asked_target = Instant::now();
             }
-            _ => thread::sleep(POLL),
+            _ => sleep(POLL),
         }
     }
 }
@@ -320,7 +320,7 @@ fn queue(
             Reply::Later(why) | Reply::Refused(why) if Instant::now() >= until => {
                 return Ok(Err(why));
             }
-            Reply::Later(_) | Reply::Refused(_) => thread::sleep(RETRY),
+            Reply::Later(_) | Reply::Refused(_) => sleep(RETRY),
             other => bail!("shard {source} replies {other:?} to a move"),
         }
     }

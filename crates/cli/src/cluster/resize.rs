@@ -3,8 +3,6 @@
 //! follow one that was interrupted.
 
 use std::collections::BTreeSet;
-use std::thread;
-use std::time::Instant;
 
 use anyhow::{Context as _, Error, Result, ensure};
 use electrode::Config;
@@ -22,6 +20,7 @@ use super::plan::Goal;
 use super::shards::Shards;
 use super::{RETRY, shares_machines};
 use crate::admin_request::{Failure, Group};
+use crate::environment::{Instant, sleep};
 
 /// Processes get so many times the command's timeout to start or to stop.
 const FOR_PROCESSES: u32 = 6;
@@ -63,7 +62,7 @@ impl<'a> Resizing<'a> {
                 });
             }
             ensure!(Instant::now() < until, Failure::Unconfirmed("no primary names the cluster's number of shards: see `electrode status`. Each machine needs the line `shards`".into()));
-            thread::sleep(RETRY);
+            sleep(RETRY);
         }
     }
 
@@ -132,7 +131,7 @@ impl<'a> Resizing<'a> {
         let until = Instant::now() + self.group.timeout * times;
         while let Some(why) = obstacle()? {
             ensure!(Instant::now() < until, Failure::Refused(why));
-            thread::sleep(RETRY);
+            sleep(RETRY);
         }
         Ok(())
     }
@@ -176,15 +175,22 @@ impl<'a> Resizing<'a> {
         let memory = Memory::of(self.group, self.memory_limit)?;
         memory.check_machines(&self.status(0), (self.present, count))?;
         memory.check_data(shards, goal)?;
+        let change = match self.present {
+            present if present == count => "keeps its".into(),
+            present => format!("goes from {present} to"),
+        };
         report(&format!(
-            "each machine goes from {} to {count} shards, each with {memory}",
-            self.present
+            "each machine {change} {count} shards, each with {memory}"
         ));
         Ok(Some(memory).filter(|_| !self.options.only_plans))
     }
 
     /// Gives the cluster so many shards, and the `filled` ones equal shares of the slots.
     fn reach(&self, old: &Shards, count: Shard, filled: BTreeSet<Shard>) -> Result<String> {
+        (self.options.lease).explain(self.take_steps(old, count, filled))
+    }
+
+    fn take_steps(&self, old: &Shards, count: Shard, filled: BTreeSet<Shard>) -> Result<String> {
         let (present, options) = (self.present, &self.options);
         let starting: Vec<_> = (present..count).chain(&old.idle & &filled).collect();
         let leaving: Vec<_> = (count..present).collect();

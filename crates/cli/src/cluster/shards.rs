@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use electrode::blocking::Client;
 use electrode::{Config, RequestError};
 use electrode_config::with_shards;
 use electrode_redis_server::cluster::Fetched;
@@ -12,8 +11,9 @@ use electrode_store::batch::Commands;
 use electrode_store::cluster::{Op, Reply, Shard, Survey};
 
 use super::listing::{Listing, Source, idle_remedy};
-use super::{Lister, all_of};
+use super::{all_of, shard_list, shares_machines};
 use crate::admin_request::{self, Failure, Group};
+use crate::environment::Client;
 
 const TOO_OLD: &str = "its primary doesn't run the store of 0.4.0 or later";
 
@@ -24,6 +24,8 @@ pub(super) struct Shards {
     pub(super) timeout: Duration,
     /// The file's, with the shards that the cluster names.
     pub(super) config: Config,
+    /// Whether the file has a line `shards`.
+    pub(super) shares_machines: bool,
     clients: BTreeMap<Shard, Client>,
     /// The shards of the line `shards` that have no slots, and don't serve. They have no session.
     pub(super) idle: BTreeSet<Shard>,
@@ -49,7 +51,7 @@ impl Shards {
     }
 
     pub(super) fn of(listing: &Listing, options: &Group<'_>) -> Result<Shards> {
-        let (config, _) = Lister::of(listing, options.key()?.as_ref())?.list();
+        let (config, _) = shard_list(listing, options.key()?.as_ref())?.list();
         let count = (listing.count()).filter(|_| matches!(listing.source, Source::Catalog(_)));
         let is_removed = |shard: &Shard| {
             count.is_some_and(|count| *shard >= count) && is_local(listing, &config, *shard)
@@ -57,6 +59,7 @@ impl Shards {
         let shards = Shards {
             name: config.cluster.iter().map(|it| &*it.name).collect(),
             timeout: options.timeout,
+            shares_machines: shares_machines(&listing.config),
             clients: BTreeMap::new(),
             idle: listing.idle.keys().copied().collect(),
             removed: all_of(&config).map(|it| it.0).filter(is_removed).collect(),
@@ -109,10 +112,11 @@ impl Shards {
             Ok(result) => Survey::decode(&result),
             Err(RequestError::NotRead) => None,
             Err(error) => {
-                let place = format!(
-                    "shard {shard} (if it was drained and stopped, remove its `shard` line)"
-                );
-                return Err(Failure::from(error)).context(place);
+                let remedy = match self.shares_machines {
+                    true => "see `electrode status`",
+                    false => "if it was drained and stopped, remove its `shard` line",
+                };
+                return Err(Failure::from(error)).context(format!("shard {shard} ({remedy})"));
             }
         };
         let survey = survey.ok_or_else(|| Failure::Refused(TOO_OLD.into()));

@@ -2,16 +2,15 @@
 //! interrupted can be repeated.
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use electrode_client::MembershipError;
 use electrode_client::membership::{changed, check_addresses};
-use electrode_client::{Membership, MembershipError};
-use electrode_replica::query::ask;
 use electrode_vr::{Epoch, MAX_REPLICAS, Member, ReplicaId, Standing};
 
 use super::{ANSWER, left, table};
 use crate::cluster::lease::Lease;
+use crate::environment::{Instant, Membership, ask, sleep};
 
 /// Each has the start of a message about it, and its members. The second field has the number that each adds to a machine's port.
 pub(super) struct Groups(
@@ -102,7 +101,7 @@ impl Groups {
                     Instant::now() < until,
                     MembershipError::NotYet(format!("{name}{why}"))
                 );
-                std::thread::sleep(super::PAUSE);
+                sleep(super::PAUSE);
             }
         }
         Ok(())

@@ -2,21 +2,27 @@
 
 use std::collections::BTreeSet;
 
+use electrode_redis_machine::settings::catalog::Head;
 use electrode_redis_machine::settings::ports::Address;
 use electrode_replica::{ClusterReport, ShardReport};
+use electrode_store::Kv;
 use electrode_store::cluster::{Cluster, Phase, Ranges, Shard, Standing};
 
 /// The report of a group with this state, or else with the name and the number in its configuration.
-pub(super) fn report(
-    state: Option<&Cluster>,
+pub(crate) fn report(
+    store: &Kv,
     (configured, listed): (Option<&(String, Shard)>, &BTreeSet<Shard>),
     [problem, difference]: [Option<&str>; 2],
 ) -> Option<ClusterReport> {
-    let mut report = ClusterReport::default();
+    let (state, mut report) = (store.cluster(), ClusterReport::default());
     (report.name, report.shard) = state
         .map(|it| (it.name.clone(), it.shard))
         .or(configured.cloned())?;
     report.problem = problem.map(str::to_owned);
+    if let Some(head) = Head::of(store) {
+        report.catalog_owner = Some(head.owner);
+        report.catalog_revision = Some(head.version.revision);
+    }
     let Some(cluster) = state else {
         return Some(report);
     };

@@ -12,7 +12,6 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use electrode::{Config, without_signals};
 use electrode_redis_machine::acl::Users;
-use electrode_redis_machine::settings::catalog::Head;
 use electrode_redis_machine::settings::{self, Given, SETTINGS, SHARDS, USERS_FILE};
 use electrode_redis_machine::time_slice::TimeSlice;
 use electrode_redis_server::net::linux::{Defragmenter, Sockets};
@@ -365,11 +364,7 @@ impl RedisPort for Port {
                 .is_some_and(|it| [&it.problem, &it.difference].map(Option::as_deref) != notes)
         {
             configured.take_if(|_| store.cluster().is_some());
-            *report = super::cluster::report(store.cluster(), (configured.as_ref(), listed), notes);
-            if let Some((report, head)) = report.as_mut().zip(Head::of(&store)) {
-                (report.catalog_owner, report.catalog_revision) =
-                    (Some(head.owner), Some(head.version.revision));
-            }
+            *report = super::cluster::report(&store, (configured.as_ref(), listed), notes);
         }
         if let Some(report) = report {
             (report.shard_count, report.most_shards) = (self.server.shard_count(), *most_shards);

@@ -1,4 +1,4 @@
-//! Finds out how many shards a machine has to run. It waits for replies, so the supervisor runs it on a thread.
+//! Finds out how many shards a machine has to run, and with whom. It waits for replies, so the supervisor runs it on a thread.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(super) enum Wanted {
 }
 
 /// What the cluster demands of a machine.
-pub(super) struct Outlook {
+pub(crate) struct Outlook {
     pub(super) wanted: Wanted,
     /// The shards that haven't formed, if shard 0 tells; each with whether some machine's replica keeps it from that.
     pub(super) unformed: Option<BTreeMap<u16, bool>>,
@@ -49,7 +49,7 @@ fn is_blocked(group: &Config, answers: &[Answer]) -> bool {
     })
 }
 
-pub(super) fn look(file: &Config, machine: &Path, timeout: Duration) -> Option<Outlook> {
+pub(crate) fn look(file: &Config, machine: &Path, timeout: Duration) -> Option<Outlook> {
     let listing = Listing::within(file, timeout);
     let count = listing.count()?;
     // A replica without a quorum may have missed its shard's end, so only a group that serves can object.
@@ -78,4 +78,14 @@ pub(super) fn look(file: &Config, machine: &Path, timeout: Duration) -> Option<O
     });
     let unformed = (listing.source == Source::Catalog(0)).then(|| unformed.collect());
     Some(Outlook { wanted, unformed })
+}
+
+/// The file with the cluster's machines, for a shard that is new on one of them. All of its replicas need the same list.
+pub(crate) fn with_present_machines(file: Config, index: u8, timeout: Duration) -> Config {
+    let listed = Listing::within(&file, timeout).config;
+    let own = listed.replicas.get(usize::from(index));
+    match own.is_some_and(|it| !it.is_none()) {
+        true => listed,
+        false => file,
+    }
 }

@@ -11,9 +11,9 @@ use electrode_replica::saved::has_state;
 
 use super::Replica;
 use super::directories::{RESTORING, convert, directory, is_converting};
+use super::shard_count::with_present_machines;
 use super::supervisor::look_timeout;
 use crate::arguments::config_path;
-use crate::cluster::listing::Listing;
 use crate::cluster::{shard_count, shares_machines};
 
 /// The state directory of the machine, in the process of one shard.
@@ -41,19 +41,13 @@ pub(super) fn of_shard(config: Config, machine: &Path, shard: Option<u16>) -> Re
     })
 }
 
-/// The file with which a process starts. A shard that is new on this machine takes the cluster's machines, since all of its
-/// replicas need the same list.
-pub(super) fn with_present_machines(file: Config, arguments: &Replica) -> Config {
+/// The file with which a process starts.
+pub(super) fn file_at_start(file: Config, arguments: &Replica) -> Config {
     let (first, own) = (directory(&machine_of(arguments), 0), arguments.state_dir());
     if arguments.shard.is_none() || promises(&own).is_some() || promises(&first).is_none() {
         return file;
     }
-    let listed = Listing::within(&file, look_timeout(arguments)).config;
-    let own = listed.replicas.get(usize::from(arguments.index));
-    match own.is_some_and(|it| !it.is_none()) {
-        true => listed,
-        false => file,
-    }
+    with_present_machines(file, arguments.index, look_timeout(arguments))
 }
 
 /// The number of a line `shards`, if the ports suffice for it.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use electrode::Config;
-use electrode_config::{SHARDS_FILE, recorded_shards, with_shards};
+use electrode_config::with_shards;
 use electrode_replica::notify_manager;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
@@ -20,7 +20,8 @@ use nix::unistd::getppid;
 use tempfile::TempDir;
 
 use super::log::Words;
-use super::shard_count::{Outlook, Wanted, look};
+use super::shard_count::{Outlook, look};
+use super::shard_set::{Forming, Runner, Shard, ShardSet};
 use super::{Mode, Replica, directories, shards};
 use crate::arguments::{USAGE, config_path};
 use crate::signals::effects::{self, Effect, Receiver};
@@ -31,12 +32,6 @@ const RESTART: Duration = Duration::from_secs(1);
 
 /// The pause between two requests for the cluster's number of shards, and their timeout.
 const LOOK: Duration = Duration::from_millis(500);
-
-/// A shard that can't form starts afresh after so many of those timeouts.
-const PATIENCE: u32 = 10;
-
-/// A removed shard runs on for so long, so that watches get its last changes.
-const GRACE: Duration = Duration::from_secs(2);
 
 /// The variable with the supervisor's process ID.
 const PARENT: &str = "ELECTRODE_SUPERVISOR";
@@ -54,62 +49,39 @@ pub(super) fn end_with_it() -> Result<bool> {
     Ok(false)
 }
 
-struct Shard {
+/// A shard's processes.
+struct Processes {
     number: u16,
     supervised: Supervised,
     child: Option<Child>,
     /// Whether a process has crashed, and none has stopped in order since. Its last writes may then be on no disk.
     has_crashed: bool,
-    forming: Forming,
 }
 
-/// How far a shard is from being a group of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Forming {
-    /// It is one, as far as this machine knows.
-    Done,
-    Waiting,
-    /// Since then some machine's replica keeps it from forming.
-    Blocked(Instant),
-    /// It is stopped until no machine runs such a replica, and then starts with an empty directory.
-    Held,
+impl Runner for Processes {
+    fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
+    fn terminate(&self) {
+        (self.supervised.process.iter()).for_each(|it| it.signal(Signal::SIGTERM));
+    }
+
+    fn reset(&mut self) {
+        (self.has_crashed, self.supervised.due) = (false, Some(Instant::now()));
+    }
 }
 
-impl Shard {
-    /// `is_blocked` is `None` for a shard that has formed.
-    fn follow(
-        &mut self,
-        is_blocked: Option<bool>,
-        machine: &Path,
-        patience: Duration,
-    ) -> Result<()> {
-        let before = self.forming;
-        if before == Forming::Held && is_blocked.is_some() {
-            if self.child.is_some() {
-                return Ok(());
-            }
-            directories::retire(machine, self.number)?;
-            self.has_crashed = false;
-        }
-        self.forming = match (is_blocked, before) {
-            (None, _) => Forming::Done,
-            (Some(false), _) => Forming::Waiting,
-            (Some(true), Forming::Done | Forming::Waiting) => Forming::Blocked(Instant::now()),
-            (Some(true), Forming::Blocked(since)) if since.elapsed() >= patience => Forming::Held,
-            (Some(true), same) => same,
-        };
-        match (before == Forming::Held, self.forming == Forming::Held) {
-            (false, true) => {
-                tracing::warn!(
-                    "shard {} has no slots, and can't form: a machine has an earlier group's state, or other members. It starts afresh",
-                    self.number
-                );
-                (self.supervised.process.iter()).for_each(|it| it.signal(Signal::SIGTERM));
-            }
-            (true, false) => self.supervised.due = Some(Instant::now()),
-            _ => {}
-        }
-        Ok(())
+impl Processes {
+    /// `directory` gets its socket.
+    fn new(directory: &Path, number: u16) -> Result<Processes> {
+        let socket = directory.join(number.to_string());
+        Ok(Processes {
+            number,
+            supervised: Supervised::new(&socket).context("creating a socket in $TMPDIR")?,
+            child: None,
+            has_crashed: false,
+        })
     }
 
     fn start(&mut self, program: &Path) {
@@ -147,7 +119,6 @@ impl Shard {
     fn log_exit(&self, status: ExitStatus) {
         let number = self.number;
         match self.supervised.due {
-            _ if self.forming == Forming::Held => {}
             Some(_) => tracing::warn!("shard {number} has ended ({status}): starting it again"),
             None => {
                 tracing::error!("shard {number} can't start: correct the cause, and send SIGHUP")
@@ -167,16 +138,12 @@ impl Shard {
 
 struct Supervisor<'a> {
     arguments: &'a Replica,
-    shards: Vec<Shard>,
-    /// The removed shards whose processes haven't ended yet.
-    leaving: Vec<Shard>,
+    set: ShardSet<Processes>,
     /// The number of the line `shards` at the start or the last reload.
     given: u16,
     /// The request for the cluster's number, and when the next one is due.
     looking: Option<JoinHandle<Option<Outlook>>>,
     look_at: Instant,
-    /// The lower number that the cluster names, and since when.
-    lowered: Option<(u16, Instant)>,
     /// The last error in following that number.
     error: Option<String>,
     /// It has their sockets.
@@ -191,6 +158,10 @@ pub(super) fn look_timeout(arguments: &Replica) -> Duration {
     LOOK * u32::from(arguments.timeout_factor).isqrt()
 }
 
+fn load(arguments: &Replica) -> Result<Config> {
+    Ok(Config::load(config_path(arguments.config.clone()))?)
+}
+
 pub(super) fn run(arguments: &Replica, count: u16, words: &Words) -> ExitCode {
     let ended = Supervisor::new(arguments, count).and_then(|it| it.run(words));
     let code = ended.unwrap_or_else(|error| {
@@ -203,135 +174,60 @@ pub(super) fn run(arguments: &Replica, count: u16, words: &Words) -> ExitCode {
 
 impl Supervisor<'_> {
     fn new(arguments: &Replica, count: u16) -> Result<Supervisor<'_>> {
-        let mut supervisor = Supervisor {
+        let directory = tempfile::tempdir().context("creating a directory in $TMPDIR")?;
+        let (machine, timeout) = (arguments.state_dir(), look_timeout(arguments));
+        Ok(Supervisor {
             arguments,
-            shards: Vec::new(),
-            leaving: Vec::new(),
+            signals: Receiver::polling(&effects::blocked())?,
+            _lock: directories::lock(&machine)?,
+            set: ShardSet::new(&machine, (count, timeout), |number| {
+                Processes::new(directory.path(), number)
+            })?,
             given: count,
             looking: None,
             look_at: Instant::now() + LOOK,
-            lowered: None,
             error: None,
-            directory: tempfile::tempdir().context("creating a directory in $TMPDIR")?,
-            signals: Receiver::polling(&effects::blocked())?,
-            _lock: directories::lock(&arguments.state_dir())?,
-        };
-        supervisor
-            .grow(recorded_shards(&arguments.state_dir()).unwrap_or(count))
-            .map(|()| supervisor)
-    }
-
-    fn load(&self) -> Result<Config> {
-        Ok(Config::load(config_path(self.arguments.config.clone()))?)
+            directory,
+        })
     }
 
     /// Starts and retires shards as the cluster's state demands.
     fn follow_cluster(&mut self) -> Result<()> {
-        let machine = self.arguments.state_dir();
-        while let Some(shard) = self.leaving.last_mut() {
-            shard.poll()?;
-            if shard.child.is_some() {
-                return Ok(());
-            }
-            directories::retire(&machine, shard.number)?;
-            self.leaving.pop();
+        for shard in &mut self.set.leaving {
+            shard.runner.poll()?;
         }
-        let timeout = look_timeout(self.arguments);
+        if !self.set.retire_ended()? {
+            return Ok(());
+        }
+        let (arguments, directory) = (self.arguments, self.directory.path());
         if let Some(thread) = self.looking.take_if(|thread| thread.is_finished()) {
             self.look_at = Instant::now() + LOOK;
-            let Ok(Some(Outlook { wanted, unformed })) = thread.join() else {
-                return Ok(());
-            };
-            if let Some(unformed) = unformed {
-                for shard in &mut self.shards {
-                    shard.follow(
-                        unformed.get(&shard.number).copied(),
-                        &machine,
-                        timeout * PATIENCE,
-                    )?;
-                }
+            if let Ok(Some(outlook)) = thread.join() {
+                self.set.follow(outlook, |number| {
+                    shards::check_ports(arguments, &load(arguments)?, number + 1)?;
+                    Processes::new(directory, number)
+                })?;
             }
-            return self.resize(&machine, wanted);
-        }
-        if self.looking.is_none() && self.look_at <= Instant::now() {
-            let file = with_shards(&self.load()?, self.given)?;
+        } else if self.looking.is_none() && self.look_at <= Instant::now() {
+            let file = with_shards(&load(arguments)?, self.given)?;
+            let (machine, timeout) = (arguments.state_dir(), look_timeout(arguments));
             self.looking =
                 Some(thread::Builder::new().spawn(move || look(&file, &machine, timeout))?);
         }
         Ok(())
     }
 
-    fn resize(&mut self, machine: &Path, wanted: Wanted) -> Result<()> {
-        let (running, recorded) = (u16::try_from(self.shards.len())?, recorded_shards(machine));
-        let count = match wanted {
-            Wanted::Exactly(count) => count,
-            Wanted::AtLeast(count) | Wanted::ByFile(count) => count.max(running),
-        };
-        self.lowered.take_if(|(lower, _)| *lower != count);
-        if count < running
-            && self
-                .lowered
-                .get_or_insert((count, Instant::now()))
-                .1
-                .elapsed()
-                < GRACE
-        {
-            return Ok(());
-        }
-        if count > running {
-            shards::check_ports(self.arguments, &self.load()?, count)?;
-        }
-        match wanted {
-            Wanted::ByFile(_) if recorded.is_some() => {
-                std::fs::remove_file(machine.join(SHARDS_FILE))?
-            }
-            Wanted::Exactly(_) | Wanted::AtLeast(_) if recorded != Some(count) => {
-                directories::record(machine, count)?
-            }
-            _ => {}
-        }
-        self.grow(count)?;
-        self.leaving = self.shards.split_off(count.into());
-        self.leaving
-            .iter()
-            .flat_map(|shard| &shard.supervised.process)
-            .for_each(|process| process.signal(Signal::SIGTERM));
-        if let Wanted::Exactly(_) = wanted {
-            let mut left_over = directories::shards_in(machine)
-                .into_iter()
-                .filter(|shard| *shard >= count.max(running));
-            left_over.try_for_each(|shard| directories::retire(machine, shard))?;
-        }
-        Ok(())
-    }
-
-    fn grow(&mut self, count: u16) -> Result<()> {
-        for number in (0..count).skip(self.shards.len()) {
-            let socket = self.directory.path().join(number.to_string());
-            self.shards.push(Shard {
-                number,
-                supervised: Supervised::new(&socket).context("creating a socket in $TMPDIR")?,
-                child: None,
-                has_crashed: false,
-                forming: Forming::Done,
-            });
-        }
-        Ok(())
+    fn runners(&self) -> impl Iterator<Item = &Processes> {
+        self.set.shards.iter().map(|shard| &shard.runner)
     }
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.shards
-            .iter()
-            .flat_map(|shard| &shard.supervised.process)
+        self.runners().flat_map(|it| &it.supervised.process)
     }
 
     fn run(mut self, words: &Words) -> Result<ExitCode> {
         let program = env::current_exe().context("finding this program")?;
-        while self
-            .shards
-            .iter()
-            .any(|shard| shard.supervised.due.is_some())
-        {
+        while self.runners().any(|it| it.supervised.due.is_some()) {
             while let Some(signal) = self.signals.receive()? {
                 match signal.effect() {
                     Effect::Stop => return self.stop(),
@@ -339,12 +235,16 @@ impl Supervisor<'_> {
                     Effect::Ignore => tracing::warn!("ignored {signal}"),
                 }
             }
-            for shard in &mut self.shards {
-                if let Some(status) = shard.poll()? {
-                    shard.log_exit(status);
+            for Shard {
+                runner, forming, ..
+            } in &mut self.set.shards
+            {
+                let is_wanted = *forming != Forming::Held;
+                if let Some(status) = runner.poll()?.filter(|_| is_wanted) {
+                    runner.log_exit(status);
                 }
-                if shard.supervised.is_due() && shard.forming != Forming::Held {
-                    shard.start(&program);
+                if runner.supervised.is_due() && is_wanted {
+                    runner.start(&program);
                 }
             }
             if let Err(error) = self.follow_cluster()
@@ -362,19 +262,18 @@ impl Supervisor<'_> {
 
     /// The service is ready without the shards that can't start or haven't formed. A failed start would stop the others.
     fn report(&self) {
-        let troubles: Vec<_> = self
-            .shards
-            .iter()
-            .filter_map(|it| Some((it, it.trouble()?)))
+        let troubles: Vec<_> = (self.set.shards.iter())
+            .filter_map(|it| Some((it, it.runner.trouble()?)))
             .collect();
-        let (all, ready) = (self.shards.len(), self.shards.len() - troubles.len());
+        let all = self.set.shards.len();
+        let ready = all - troubles.len();
         let first = troubles
             .first()
             .map(|(shard, why)| format!("; shard {}: {why}", shard.number));
         let is_ready = ready > 0
-            && troubles
-                .iter()
-                .all(|(shard, _)| shard.supervised.due.is_none() || shard.forming != Forming::Done);
+            && troubles.iter().all(|(shard, _)| {
+                shard.runner.supervised.due.is_none() || shard.forming != Forming::Done
+            });
         notify_manager(&format!(
             "WATCHDOG=1\nSTATUS={ready} of {all} shards are ready{}\n{}",
             first.unwrap_or_default(),
@@ -385,13 +284,10 @@ impl Supervisor<'_> {
     fn reload(&mut self, words: &Words) {
         words.reload().inspect(|reload| reload());
         self.processes().for_each(|it| it.signal(Signal::SIGHUP));
-        for shard in &mut self.shards {
-            shard.supervised.due.get_or_insert_with(Instant::now);
+        for shard in &mut self.set.shards {
+            shard.runner.supervised.due.get_or_insert_with(Instant::now);
         }
-        match self
-            .load()
-            .and_then(|config| shards::count(self.arguments, &config))
-        {
+        match load(self.arguments).and_then(|config| shards::count(self.arguments, &config)) {
             Ok(count) => self.given = count.unwrap_or(self.given),
             Err(error) => tracing::error!("{error:#}; no shard is added"),
         }
@@ -400,12 +296,12 @@ impl Supervisor<'_> {
     /// systemd signals all processes itself, and a second signal would cut a replica's stop short.
     fn stop(mut self) -> Result<ExitCode> {
         notify_manager("STOPPING=1");
-        self.shards.append(&mut self.leaving);
+        self.set.shards.append(&mut self.set.leaving);
         let (mut has_failed, mut is_first) = (false, true);
         while self.processes().next().is_some() {
             thread::sleep(POLL);
-            for shard in &mut self.shards {
-                has_failed |= shard.poll()?.is_some_and(|it| !it.success());
+            for shard in &mut self.set.shards {
+                has_failed |= shard.runner.poll()?.is_some_and(|it| !it.success());
             }
             let is_repeated = self
                 .signals
@@ -418,7 +314,7 @@ impl Supervisor<'_> {
             is_first = false;
         }
         if self.arguments.durability == Mode::Adaptive
-            && let Some(shard) = self.shards.iter().find(|shard| shard.has_crashed)
+            && let Some(shard) = self.runners().find(|it| it.has_crashed)
         {
             bail!(
                 "shard {} didn't stop in order, so this machine's memory may have the only copy of its last writes. Don't \

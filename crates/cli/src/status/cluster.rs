@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::ClusterReport;
-use electrode_replica::query::{self, Answer, Health};
+use electrode_replica::query::{Answer, Health};
 use electrode_store::cluster::ProblemKind;
 use serde_json::{Value, json};
 
 use super::Verdict;
 use super::table::aligned;
 use crate::cluster::listing::{Listing, idle_remedy, latest};
+use crate::environment::{ask_group, concurrently};
 
 /// A group's state.
 pub(super) struct Group {
@@ -90,39 +91,28 @@ pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<G
     let ask = |shard: u16| {
         let other = config.of_shard(shard).expect("it is listed");
         let addresses = crate::member::known_addresses(&other).map_err(anyhow::Error::from);
-        addresses.and_then(|it| Ok(query::ask_group(&it, timeout)?))
+        addresses.and_then(|it| Ok(ask_group(&it, timeout)?))
     };
     let Some(cluster) = &config.cluster else {
         return Vec::new();
     };
-    std::thread::scope(|scope| {
-        let start = |shard: &u16| {
-            let shard = *shard;
-            (
+    concurrently(cluster.shards.keys().copied(), |shard| {
+        match (shard != cluster.own).then(|| ask(shard)) {
+            None => Group::of(shard, own),
+            Some(Ok(answers)) => Group {
+                is_unformed: listing.is_unformed(shard),
+                ..Group::of(shard, &answers)
+            },
+            Some(Err(error)) => Group {
                 shard,
-                (shard != cluster.own).then(|| scope.spawn(move || ask(shard))),
-            )
-        };
-        let asked: Vec<_> = cluster.shards.keys().map(start).collect();
-        let groups = asked.into_iter().map(|(shard, thread)| {
-            match thread.map(|it| it.join().expect("it doesn't panic")) {
-                None => Group::of(shard, own),
-                Some(Ok(answers)) => Group {
-                    is_unformed: listing.is_unformed(shard),
-                    ..Group::of(shard, &answers)
-                },
-                Some(Err(error)) => Group {
-                    shard,
-                    is_healthy: false,
-                    verdict: Verdict::Down,
-                    reports_loss: false,
-                    is_unformed: false,
-                    summary: format!("{error:#}"),
-                    report: None,
-                },
-            }
-        });
-        groups.collect()
+                is_healthy: false,
+                verdict: Verdict::Down,
+                reports_loss: false,
+                is_unformed: false,
+                summary: format!("{error:#}"),
+                report: None,
+            },
+        }
     })
 }
 

@@ -11,7 +11,7 @@ use electrode_vr::{
     ClientId, Context, CoreMachine as _, OpNumber, StateMachine as _, Time, UnixTime,
 };
 
-use crate::MS;
+const MS: u64 = 1_000_000;
 
 /// A command's timeout. The cluster's other times are shares of it.
 pub(crate) const TIMEOUT: u64 = 500 * MS;
@@ -25,6 +25,9 @@ pub(crate) struct Group {
     pub(crate) primary: Option<(Coordinator, Calls)>,
     /// When that has to be polled.
     due: u64,
+    pub(crate) times: Times,
+    /// Between two polls without news.
+    pub(crate) pause: u64,
 }
 
 impl Group {
@@ -43,6 +46,8 @@ impl Group {
             plan,
             primary: None,
             due: 0,
+            times: Times(TIMEOUT),
+            pause: TIMEOUT / 25,
         };
         if is_new {
             group.admin(&["acl", "load", &Users::default().text()]);
@@ -132,7 +137,7 @@ impl Group {
         Plan::give(Some(&self.plan), &self.machine);
         let mut turn = Turn {
             now: Time(now),
-            times: Times(TIMEOUT),
+            times: self.times,
             store: &self.machine.store(),
             level: self.context.level,
             calls,
@@ -147,7 +152,7 @@ impl Group {
             is_down: false,
         }];
         coordinator.poll(&mut turn, Some(&self.plan), &nodes);
-        self.due = now + TIMEOUT / 25;
+        self.due = now + self.pause;
         std::mem::take(&mut calls.outgoing)
     }
 }
