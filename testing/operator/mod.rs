@@ -49,7 +49,7 @@ fn holds(seed: u64, shards: Shard, counts: &mut Counts, work: impl FnOnce(&mut O
 #[test]
 fn every_command_reaches_its_goal_or_names_the_remedy() {
     let first = asked("FROM").unwrap_or(0);
-    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(20));
+    let seeds = asked("SIM_SEEDS").unwrap_or_else(|| electrode_testkit::cases(32));
     let mut counts = Counts::new();
     let fails = |seed: &u64| {
         let work = |operator: &mut Operator| (0..5).for_each(|_| operator.step());
@@ -70,7 +70,7 @@ fn every_command_reaches_its_goal_or_names_the_remedy() {
         "replaced",
         "unsound",
     ];
-    assert!(seeds < 20 || kinds.iter().all(|kind| counts.contains_key(kind)));
+    assert!(seeds < 32 || kinds.iter().all(|kind| counts.contains_key(kind)));
 }
 
 /// The cluster has two shards before the first of them.

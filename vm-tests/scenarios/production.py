@@ -94,15 +94,16 @@ def restore(value: str) -> None:
     archive.succeed(as_app("replica0", "set first lost"))
     for replica in replicas:
         replica.succeed("systemctl stop electrode", timeout=60)
-    # The file is missing, and none is left from an earlier restore.
-    replica0.fail(commands("electrode restore latest.backup"), timeout=60)
+    restoring = f"SOURCE=latest.backup {commands('--replace')}"
+    replica0.fail(f"rm -f latest.backup; {restoring}", timeout=60)
     replica0.succeed("test -d /var/lib/private/electrode && ! systemctl is-active electrode")
     copy("latest.backup")
     for replica in replicas:
-        replica.succeed(commands("electrode restore latest.backup"), timeout=60)
+        replica.succeed(restoring, timeout=60)
     check_group()
     assert archive.succeed(as_app("replica0", "get first")).strip() == value
-    archive.succeed(commands("systemctl start electrode-archive"))
+    archive.wait_until_succeeds("ls -d /var/lib/private/electrode-archive/replaced-*", timeout=60)
+    archive.succeed("rm -r /var/lib/private/electrode-archive/replaced-*")
     archive.wait_until_succeeds("electrode restore /var/lib/private/electrode-archive --check", timeout=60)
 
 
@@ -116,4 +117,11 @@ with subtest("an upgrade returns when the new process has caught up"):
     replica1.succeed(commands("--force-confold"), timeout=180)
     assert replica1.succeed("systemctl show -p MainPID electrode") != process
     replica1.succeed("systemctl is-active electrode")
+    check_group()
+
+with subtest("a lost machine is replaced by a start and one command"):
+    replica2.crash()
+    archive.succeed("echo replica 192.168.1.1:51510 >> config.txt")
+    archive.succeed(f"INDEX=3 LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
+    replica0.succeed(f"NEW=192.168.1.1:51510 {commands('member replace')}", timeout=180)
     check_group()

@@ -45,8 +45,8 @@ def restore() -> None:
     """Runs the production page's commands for a replica's machine."""
     page = machine.succeed("cat /run/packages/production.md")
     blocks = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
-    (block,) = [block for block in blocks if "electrode restore latest.backup" in block]
-    machine.succeed(f"bash -c {shlex.quote(block)} 2>&1", timeout=60)
+    (block,) = [block for block in blocks if "--replace" in block]
+    machine.succeed("systemctl stop electrode", f"SOURCE=latest.backup bash -c {shlex.quote(block)} 2>&1", timeout=60)
 
 
 for unit in ("the package's unit", "the NixOS module's unit"):
