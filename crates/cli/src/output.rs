@@ -23,7 +23,8 @@ pub(crate) fn conclude(
     match done {
         Ok(outcome) => outcome.report(),
         Err(error) => {
-            eprintln!("electrode {command}: {error:#}");
+            let lines = Vec::from_iter(format!("{error:#}").lines().map(crate::escape::message));
+            eprintln!("electrode {command}: {}", lines.join("\n"));
             ExitCode::from(code(&error))
         }
     }

@@ -12,6 +12,7 @@ use electrode_store::error_kind::without_generic_code;
 
 use crate::admin_request::{Group, finish};
 use crate::arguments::Time;
+use crate::escape;
 
 /// Show the users of the Redis port, or change them for the whole group.
 #[derive(FromArgs, Debug)]
@@ -66,7 +67,11 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
     match words[..] {
         ["list"] => {
             let lines = group.run(&[b"acl", b"list"])?;
-            return Ok(lines.into_iter().map(|line| line + "\n").collect());
+            let shown = |line: &String| {
+                let words = line.split(' ').map(|word| escape::field(word.as_bytes()));
+                Vec::from_iter(words).join(" ") + "\n"
+            };
+            return Ok(lines.iter().map(shown).collect());
         }
         ["set", name, ref rules @ ..] => {
             let rules = rules.iter().flat_map(|rules| rules.split_whitespace());

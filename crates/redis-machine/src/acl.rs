@@ -399,12 +399,26 @@ user gone off nopass ~* +@all
             ("user a -flushal", 1, "no command `flushal`"),
             ("user a (~a +get)", 1, "selectors"),
             ("user a +@nonsense", 1, "@nonsense"),
+            ("user a db=0,1", 1, "databases"),
+            ("user a resetdbs", 1, "databases"),
             ("user a #12", 1, "SHA-256"),
         ] {
             let error = Users::parse(text).unwrap_err();
             assert_eq!(error.line, line, "{text}");
             assert!(error.problem.contains(words), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn rules_for_what_only_other_servers_have_are_kept_and_change_no_permission() {
+        let rules = "+module|load +@array +@json +json.get +commandlog|get -client|capa -vadd";
+        let users = Users::parse(&format!("user a on alldbs -@all {rules}")).unwrap();
+        assert_eq!(users.text(), format!("user a on -@all {rules}\n"));
+        let (user, module) = (
+            users.get(b"a").unwrap(),
+            crate::table::find(b"module").unwrap(),
+        );
+        assert!(user.permit_command(module, Some(b"list")).is_err());
     }
 
     #[test]

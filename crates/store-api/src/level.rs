@@ -21,7 +21,8 @@ pub const CHAINS: u32 = 4;
 /// docs/operating/upgrading.md.
 pub const FINGERPRINTS: u32 = 5;
 
-/// Release 0.6.0: the log carries the replicas' measurements of their memory, and the memory limit follows those.
+/// Release 0.6.0: the log carries the replicas' measurements of their memory, and the memory limit follows those. RESTORE
+/// takes the payloads of later releases.
 pub const MEASURED: u32 = 6;
 
 /// The highest level that this release knows.

@@ -343,8 +343,10 @@ fn a_wrong_setting_or_user_is_named_and_changes_nothing() {
     let group = Group::start();
     let mut connection = connect(&group, group.backups()[0]);
     change(&group, &mut connection, "ACL SETUSER web on >secret +get");
+    change(&group, &mut connection, "ACL SETUSER a\x1b[8m");
     let state = || [["config", "get"], ["users", "list"]].map(|words| command(&group, &words));
     let before = state();
+    assert!(before[1].1.contains(r#"user "a\x1b[8m" off"#), "{before:?}");
     assert!(before[0].1.contains("maxmemory 0\n") && before[1].1.contains("user web on"));
     for (line, words) in [
         (

@@ -53,7 +53,31 @@ impl Certificates {
         self.0.path().join(name)
     }
 
-    /// A certificate with its key below it, signed by another one or by itself.
+    /// Runs a script in their directory, and returns its output.
+    fn sh(&self, script: &str) -> String {
+        let mut sh = Command::new("sh");
+        let output = sh
+            .args(["-ec", script])
+            .current_dir(&self.0)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// A list that revokes only this certificate. It has version 2 if it has a number.
+    fn revoke(&self, name: &str, authority: &str, has_number: bool) -> String {
+        let number = if has_number { "crlnumber=number" } else { "" };
+        let ca = format!(
+            "openssl ca -config ca.conf -name ca -md sha256 -cert {authority} -keyfile {authority}"
+        );
+        self.sh(&format!(
+            "printf '[ca]\\ndatabase=index\\n{number}\\n' > ca.conf; : > index; echo 01 > number
+            {ca} -revoke {name} >&2; {ca} -gencrl -crldays 1"
+        ))
+    }
+
+    /// A certificate with its key below it, signed by another one or by itself. `middle` may sign others.
     fn make(&self, name: &str, authority: Option<&str>) -> PathBuf {
         self.make_for(Ipv4Addr::LOCALHOST.into(), name, authority)
     }
@@ -71,8 +95,13 @@ impl Certificates {
             .arg("-keyout")
             .arg(&key);
         if let Some(authority) = authority {
+            let is_authority = if name == "middle" { "TRUE" } else { "FALSE" };
             openssl
-                .args(["-addext", "basicConstraints=critical,CA:FALSE", "-CA"])
+                .args([
+                    "-addext",
+                    &format!("basicConstraints=critical,CA:{is_authority}"),
+                    "-CA",
+                ])
                 .arg(self.path(authority))
                 .arg("-CAkey")
                 .arg(self.path(authority));
@@ -169,6 +198,53 @@ fn clients_may_need_a_certificate() {
 }
 
 #[test]
+fn a_chain_may_have_any_order_and_no_revoked_client_connects() {
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let authority = certificates.make("authority", None);
+    certificates.make("middle", Some("authority"));
+    for (name, issuer) in [
+        ("a", "authority"),
+        ("b", "authority"),
+        ("c", "middle"),
+        ("kept", "authority"),
+        ("leaf", "middle"),
+    ] {
+        certificates.make(name, Some(issuer));
+    }
+    // No block ends with a newline.
+    certificates.sh(
+        r#"printf %s "$(openssl x509 -in authority)" "$(cat leaf.key)" "$(openssl x509 -in middle)" "$(openssl x509 -in leaf)" > server
+        openssl x509 -in middle >> c; openssl x509 -in authority > trusted"#,
+    );
+    let (server, trusted) = (certificates.path("server"), certificates.path("trusted"));
+    let group = Group::start_with(&[
+        "--resp-tls",
+        text(&server),
+        "--resp-tls-clients",
+        text(&trusted),
+    ]);
+    let connects = |name: &str| {
+        let own = certificates.path(name);
+        let words = ["--cert", text(&own), "--key", text(&own), "dbsize"];
+        cli(&group, &authority, &words).stdout.ends_with(b"0\n")
+    };
+    for (revoked, client, has_number) in
+        [("a", "a", false), ("b", "b", true), ("middle", "c", true)]
+    {
+        wait_until(client, || connects(client));
+        let list = certificates.revoke(revoked, "authority", has_number);
+        fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
+        assert!(!connects(client), "{client}");
+    }
+    assert_eq!(
+        ["a", "b", "c", "kept"].map(connects),
+        [false, false, false, true]
+    );
+}
+
+#[test]
 fn a_bad_certificate_ends_the_start_with_the_reason() {
     let Some(certificates) = Certificates::new() else {
         return;
@@ -184,6 +260,7 @@ fn a_bad_certificate_ends_the_start_with_the_reason() {
     };
     let foreign = fs::read_to_string(&other).unwrap();
     let foreign = &foreign[foreign.find("-----BEGIN PRIVATE").unwrap()..];
+    let changed = |name: &str, script: &str| write(name, &certificates.sh(script));
     let cases = [
         (certificates.path("missing"), "No such file"),
         (write("keyless", &whole[..key]), "has no private key"),
@@ -191,6 +268,28 @@ fn a_bad_certificate_ends_the_start_with_the_reason() {
         (
             write("foreign", &[&whole[..key], foreign].concat()),
             "private key doesn't match",
+        ),
+        (write("cut", &whole[..key - 40]), "lacks its line"),
+        (
+            changed(
+                "locked",
+                "openssl x509 -in server; openssl pkey -in server -aes128 -passout pass:word",
+            ),
+            "passphrase",
+        ),
+        (
+            changed(
+                "older",
+                "openssl x509 -in server; openssl ec -in server -aes128 -passout pass:word",
+            ),
+            "passphrase",
+        ),
+        (
+            changed(
+                "weak",
+                "openssl req -x509 -nodes -newkey rsa:1024 -subj /CN=weak -keyout -",
+            ),
+            "2,048",
         ),
     ];
     for (path, reason) in cases {
@@ -276,4 +375,38 @@ fn a_server_with_tls_is_followed_and_its_certificate_is_verified() {
     );
     importer.expect_end(0, "stopped following");
     source.expect_same_as(&group);
+}
+
+#[test]
+fn a_self_signed_source_is_trusted_only_by_its_own_certificate() {
+    setup::leave_out(&[Part::Ballast], "it uses no group");
+    let Some(certificates) = Certificates::new() else {
+        return;
+    };
+    let group = Group::start();
+    let ip = group.hosts[0].ip();
+    let [server, other] = ["server", "other"].map(|name| certificates.make_for(ip, name, None));
+    let (server, other) = (text(&server), text(&other));
+    let options = [
+        "--tls-port",
+        "16390",
+        "--tls-cert-file",
+        server,
+        "--tls-key-file",
+        server,
+        "--tls-auth-clients",
+        "no",
+    ];
+    let Some(_source) = Source::start(&group, DEBIAN, 0, &options) else {
+        return;
+    };
+    let url = format!("rediss://:secret@{ip}:16390");
+    for (trusted, code, words) in [(server, 0, "can import"), (other, 1, "self-signed")] {
+        expect(
+            &group,
+            &["import", "--check", &url, "--cacert", trusted],
+            code,
+            words,
+        );
+    }
 }

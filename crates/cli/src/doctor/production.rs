@@ -209,7 +209,8 @@ fn store(
     let users = group.run_in(config, &[b"acl", b"list"])?;
     let open = users.iter().filter_map(|line| {
         let words: Vec<_> = line.split(' ').collect();
-        (words.contains(&"on") && words.contains(&"nopass")).then(|| words.get(1).copied())?
+        (words.contains(&"on") && words.contains(&"nopass"))
+            .then(|| Some(crate::escape::field(words.get(1)?.as_bytes())))?
     });
     let users = match open.collect::<Vec<_>>().join(", ") {
         open if open.is_empty() => Finding::ok(USERS, "each has a password"),

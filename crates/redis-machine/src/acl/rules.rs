@@ -6,25 +6,34 @@ use sha2::{Digest, Sha256};
 use super::{Commands, User};
 use crate::table;
 
-/// The commands of Redis 7.2 that don't exist here. ACL files forbid many of them.
+/// The commands of Redis 8.8 and Valkey 9.1 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "bgrewriteaof bgsave debug failover \
     lastsave lolwut migrate module pfdebug pfselftest psync \
-    replicaof restore-asking save shutdown slaveof slowlog";
+    replicaof restore-asking save shutdown slaveof slowlog \
+    arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring \
+    arscan arseek arset clusterscan commandlog hotkeys increx trimslots xcfgset xidmprecord \
+    vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
-/// The subcommands of Redis 7.2, besides `help`, that the table of commands doesn't declare.
+/// Their categories that have no command here, with those of their modules.
+const ABSENT_CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
+
+/// Their subcommands, besides `help`, that the table of commands doesn't declare.
 const UNDECLARED: &[(&str, &str)] = &[
     ("acl", "dryrun genpass log save"),
     (
         "client",
-        "caching getredir kill pause tracking trackinginfo unblock unpause",
+        "caching capa getredir import-source kill pause tracking trackinginfo unblock unpause",
     ),
     ("command", "getkeysandflags"),
     ("config", "resetstat rewrite"),
     ("function", "help"),
     ("latency", "doctor graph histogram"),
     ("memory", "doctor malloc-stats purge stats usage"),
+    ("module", "load loadex unload"),
     ("object", "encoding freq idletime refcount"),
-    ("script", "debug kill"),
+    ("pubsub", "help"),
+    ("script", "debug kill show"),
+    ("slowlog", "help"),
     ("xgroup", "create createconsumer delconsumer destroy setid"),
     ("xinfo", "consumers groups stream"),
 ];
@@ -76,7 +85,12 @@ impl User {
             "allchannels" => add(&mut self.channels, "*".to_owned()),
             "resetchannels" => self.channels.clear(),
             "reset" => *self = User::named(&self.name),
-            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" => {}
+            "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" | "alldbs" => {}
+            limit if limit == "resetdbs" || limit.starts_with("db=") => {
+                return Err(format!(
+                    "`{rule}`: a user can't be limited to some databases. Remove the rule if the user may use all, or limit its keys"
+                ));
+            }
             _ => return self.apply_value(rule),
         }
         Ok(())
@@ -137,22 +151,26 @@ impl User {
 
 /// The commands that follow `+` or `-`. A misspelt name is an error: it would forbid nothing.
 fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
+    let among = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
     match text.strip_prefix('@') {
         Some("all") => return Ok(Commands::All),
+        Some(name) if among(ABSENT_CATEGORIES, name) => {
+            return Ok(Commands::Named(text.to_owned(), None));
+        }
         Some(name) => {
             let known = category(name).map(Commands::Category);
             return known.ok_or_else(|| "no such category; ACL CAT lists them".to_owned());
         }
         None => {}
     }
-    let among = |list: &str, word: &str| list.split(' ').any(|listed| listed == word);
     let (name, argument) = match text.split_once('|') {
         Some((name, argument)) => (name, Some(argument)),
         None => (text, None),
     };
     let command = table::find(name.as_bytes());
-    if command.is_none() && !among(ABSENT, name) {
-        return Err(format!("Redis 7.2 has no command `{name}`"));
+    // The commands of modules have names such as `json.get`.
+    if command.is_none() && !among(ABSENT, name) && !name.contains('.') {
+        return Err(format!("Redis 8.8 and Valkey 9.1 have no command `{name}`"));
     }
     // Release 0.2.0 lacks these, and so accepts any subcommand of theirs in a users file.
     let checked = command.filter(|_| {

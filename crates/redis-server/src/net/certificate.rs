@@ -1,7 +1,11 @@
-//! The end of an X.509 certificate's validity. rustls doesn't report it.
+//! The fields of X.509 certificates and revocation lists that rustls doesn't report. Nothing here checks a signature.
 
-/// DER's tags for the certificate's version, and for a time whose year has two digits.
+use std::collections::BTreeSet;
+
+/// DER's tags: for a certificate's version, a number, a sequence, and a time whose year has two digits.
 const VERSION: u8 = 0xa0;
+const INTEGER: u8 = 0x02;
+const SEQUENCE: u8 = 0x30;
 const UTC_TIME: u8 = 0x17;
 
 /// Takes the next element of DER, and returns its tag and content.
@@ -20,21 +24,75 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     Some((tag, bytes.split_off(..length)?))
 }
 
-/// `notAfter`, in seconds since 1970.
-pub(super) fn expiry(mut certificate: &[u8]) -> Option<u64> {
-    let mut signed = take(&mut take(&mut certificate)?.1)?.1;
-    // The serial number, the signature's algorithm and the issuer come before the validity.
-    let before = 3 + usize::from(signed.first() == Some(&VERSION));
-    for _ in 0..before {
-        take(&mut signed)?;
+/// The part that a certificate's or a list's issuer has signed.
+fn signed(mut bytes: &[u8]) -> Option<&[u8]> {
+    Some(take(&mut take(&mut bytes)?.1)?.1)
+}
+
+pub(super) struct Certificate<'a> {
+    /// Version 1 has no extensions.
+    pub(super) is_version_1: bool,
+    serial: &'a [u8],
+    pub(super) issuer: &'a [u8],
+    /// `notAfter`, in seconds since 1970.
+    pub(super) expiry: u64,
+    pub(super) subject: &'a [u8],
+}
+
+impl Certificate<'_> {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Certificate<'_>> {
+        let mut signed = signed(bytes)?;
+        let is_version_1 = signed.first() != Some(&VERSION);
+        let mut next = || Some(take(&mut signed)?.1);
+        if !is_version_1 {
+            next()?;
+        }
+        let (serial, _algorithm, issuer, mut validity) = (next()?, next()?, next()?, next()?);
+        take(&mut validity)?;
+        let (tag, time) = take(&mut validity)?;
+        let time = str::from_utf8(time).ok()?;
+        let expiry = match tag {
+            UTC_TIME => seconds(&format!("{}{time}", if time < "50" { 20 } else { 19 })),
+            _ => seconds(time),
+        };
+        Some(Certificate {
+            is_version_1,
+            serial,
+            issuer,
+            expiry: expiry?,
+            subject: next()?,
+        })
     }
-    let mut validity = take(&mut signed)?.1;
-    take(&mut validity)?;
-    let (tag, time) = take(&mut validity)?;
-    let time = str::from_utf8(time).ok()?;
-    match tag {
-        UTC_TIME => seconds(&format!("{}{time}", if time < "50" { 20 } else { 19 })),
-        _ => seconds(time),
+}
+
+/// The issuers and serial numbers of revoked certificates. They come from the file of trusted authorities, so their lists
+/// need no signature. rustls would refuse a list of version 1, and read only the first list of each issuer.
+#[derive(Debug, Default)]
+pub(super) struct Revoked(BTreeSet<(Vec<u8>, Vec<u8>)>);
+
+impl Revoked {
+    /// `None`: the list is damaged.
+    pub(super) fn add(&mut self, list: &[u8]) -> Option<()> {
+        let mut signed = signed(list)?;
+        if signed.first() == Some(&INTEGER) {
+            take(&mut signed)?;
+        }
+        let (_algorithm, issuer) = (take(&mut signed)?, take(&mut signed)?.1);
+        // Two times come before the entries, and extensions after them.
+        while !signed.is_empty() {
+            let (tag, mut entries) = take(&mut signed)?;
+            while tag == SEQUENCE && !entries.is_empty() {
+                let serial = take(&mut take(&mut entries)?.1)?.1;
+                self.0.insert((issuer.to_vec(), serial.to_vec()));
+            }
+        }
+        Some(())
+    }
+
+    pub(super) fn has(&self, certificate: &[u8]) -> bool {
+        let is_listed =
+            |it: Certificate<'_>| self.0.contains(&(it.issuer.into(), it.serial.into()));
+        !self.0.is_empty() && Certificate::parse(certificate).is_none_or(is_listed)
     }
 }
 
@@ -76,9 +134,11 @@ mod tests {
                 version,
                 &[2, 1, 7, 0x30, 0, 0x30, 0],
                 &element(0x30, &validity),
+                &[0x30, 0],
             ]
             .concat();
             let certificate = element(0x30, &element(0x30, &signed));
+            let expiry = |bytes| Some(Certificate::parse(bytes)?.expiry);
             assert_eq!(expiry(&certificate), Some(seconds));
             assert!((0..certificate.len()).all(|end| expiry(&certificate[..end]).is_none()));
         }

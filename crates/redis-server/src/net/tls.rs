@@ -2,6 +2,7 @@
 //! read again when it changes.
 
 mod client;
+mod files;
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -10,14 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use electrode_config::text;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig, ServerConnection};
+use rustls::{CommonState, ServerConfig, ServerConnection};
 
-use super::certificate;
+use super::certificate::Revoked;
 pub use client::TlsClient;
+use files::{Authorities, Identity};
 
 /// Most bytes of a connection that wait to be encrypted or sent.
 const BUFFER: usize = 64 << 10;
@@ -35,6 +34,7 @@ pub struct Tls {
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    revoked: Arc<Revoked>,
     /// Which files it is of.
     times: [Option<Stamp>; 2],
 }
@@ -58,21 +58,25 @@ pub enum TlsError {
     /// The certificate, or its key, is refused.
     #[error("{}: {}", .0.display(), .1)]
     Refused(PathBuf, String),
+    /// A client has nothing by which to verify a server.
+    #[error(
+        "no authority is trusted: give a file with the certificate of the server's, or install the system's certificates"
+    )]
+    NoAuthority,
 }
 
 impl Tls {
     /// Reads a file in PEM format: the certificate, those of its issuers, and its private key. If there
-    /// is a second one, clients need certificates that an authority in it has signed.
+    /// is a second one, clients need certificates that an authority in it has signed, and no list in it revokes.
     ///
     /// # Errors
     /// [`TlsError`].
     pub fn load(file: PathBuf, clients: Option<PathBuf>) -> Result<Tls, TlsError> {
-        let times = times(&file, clients.as_deref());
-        let (config, expiry) = config(&file, clients.as_deref())?;
+        let (loaded, expiry) = load(&file, clients.as_deref())?;
         Ok(Tls {
             file,
             clients,
-            loaded: Mutex::new(Loaded { config, times }),
+            loaded: Mutex::new(loaded),
             expiry: expiry.into(),
         })
     }
@@ -89,20 +93,24 @@ impl Tls {
         let times = times(&self.file, self.clients.as_deref());
         if loaded.times != times {
             loaded.times = times;
-            match config(&self.file, self.clients.as_deref()) {
-                Ok((config, expiry)) => {
+            match load(&self.file, self.clients.as_deref()) {
+                Ok((new, expiry)) => {
                     self.expiry.store(expiry, Ordering::Relaxed);
-                    loaded.config = config;
+                    *loaded = new;
                     tracing::info!("reloaded the certificate in {}", self.file.display());
                 }
-                Err(error) => tracing::error!("the previous certificate stays in use: {error}"),
+                Err(error) => tracing::error!(
+                    "the previous certificate stays in use, with the previous authorities and revocation lists: {error}"
+                ),
             }
         }
-        let config = Arc::clone(&loaded.config);
+        let Loaded {
+            config, revoked, ..
+        } = loaded.clone();
         drop(loaded);
         let mut connection = ServerConnection::new(config).map_err(io::Error::other)?;
         connection.set_buffer_limit(Some(BUFFER));
-        Ok(Session(Box::new(connection)))
+        Ok(Session(Box::new(connection), revoked))
     }
 }
 
@@ -111,69 +119,47 @@ fn times(file: &Path, clients: Option<&Path>) -> [Option<Stamp>; 2] {
     files.map(|file| file.map(|it| (it.ino(), it.ctime(), it.ctime_nsec())))
 }
 
-/// The configuration, and when its certificate expires.
-fn config(file: &Path, clients: Option<&Path>) -> Result<(Arc<ServerConfig>, u64), TlsError> {
-    let refused = |error: String| TlsError::Refused(file.to_owned(), error);
-    let text = read(file)?;
-    let chain = certificates(file, &text)?;
-    let expiry = certificate::expiry(&chain[0]).unwrap_or(0);
-    let key = private_key(file, &text)?;
+/// Reads the files. Also returns when the certificate expires.
+fn load(file: &Path, clients: Option<&Path>) -> Result<(Loaded, u64), TlsError> {
+    let times = times(file, clients);
+    let Identity { chain, key, expiry } = Identity::read(file)?;
     let provider = Arc::new(provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
-        .map_err(|error| refused(error.to_string()))?;
-    let builder = match clients {
-        None => builder.with_no_client_auth(),
+        .expect("the provider has the default versions");
+    let (builder, revoked) = match clients {
+        None => (builder.with_no_client_auth(), Revoked::default()),
         Some(file) => {
-            let refused = |error: String| TlsError::Refused(file.to_owned(), error);
-            let roots = authorities(file)?;
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = verifier
-                .build()
-                .map_err(|error| refused(error.to_string()))?;
-            builder.with_client_cert_verifier(verifier)
+            let Authorities { roots, revoked, .. } = Authorities::read(file)?;
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+            let verifier =
+                verifier.map_err(|error| TlsError::Refused(file.to_owned(), error.to_string()))?;
+            (builder.with_client_cert_verifier(verifier), revoked)
         }
     };
-    match builder.with_single_cert(chain, key) {
-        Ok(config) => Ok((Arc::new(config), expiry)),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(refused(
-            "the private key doesn't match the certificate".to_owned(),
+    let config = builder.with_single_cert(chain, key);
+    let config = config.map_err(|error| TlsError::Refused(file.to_owned(), error.to_string()))?;
+    let (config, revoked) = (Arc::new(config), Arc::new(revoked));
+    Ok((
+        Loaded {
+            config,
+            revoked,
+            times,
+        },
+        expiry,
+    ))
+}
+
+/// Fails if the handshake has shown a revoked certificate, the peer's own or an issuer's.
+fn check_revoked(connection: &CommonState, revoked: &Revoked) -> io::Result<()> {
+    let shown = connection.peer_certificates().unwrap_or_default();
+    match shown.iter().any(|certificate| revoked.has(certificate)) {
+        true => Err(io::Error::new(
+            ErrorKind::InvalidData,
+            "its certificate is revoked",
         )),
-        Err(error) => Err(refused(error.to_string())),
-    }
-}
-
-fn private_key(file: &Path, text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(text).map_err(|error| match error {
-        rustls::pki_types::pem::Error::NoItemsFound => TlsError::NoKey(file.to_owned()),
-        error => TlsError::Refused(file.to_owned(), error.to_string()),
-    })
-}
-
-fn authorities(file: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(file, &read(file)?)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| TlsError::Refused(file.to_owned(), error.to_string()))?;
-    }
-    Ok(roots)
-}
-
-fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
-    let bytes = text::read_bytes(file, text::MAX_BYTES);
-    let bytes = bytes.map_err(|error| TlsError::Read(file.to_owned(), error))?;
-    // A certificate that was copied out of YAML is indented.
-    let text = text::normalize(&bytes);
-    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    Ok(lines.collect::<Vec<_>>().join(&b'\n'))
-}
-
-fn certificates(file: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
-    let all = all.map_err(|error| TlsError::Refused(file.to_owned(), error.to_string()))?;
-    match all.is_empty() {
-        true => Err(TlsError::NoCertificate(file.to_owned())),
-        false => Ok(all),
+        false => Ok(()),
     }
 }
 
@@ -193,7 +179,7 @@ impl io::Read for Source<'_> {
 
 /// The server's side of an encrypted connection.
 #[derive(Debug)]
-pub(crate) struct Session(Box<ServerConnection>);
+pub(crate) struct Session(Box<ServerConnection>, Arc<Revoked>);
 
 impl Session {
     /// Goes on with the greeting. False: it is over, and the connection is encrypted.
@@ -209,7 +195,7 @@ impl Session {
             }
             self.send(socket)?;
         }
-        Ok(false)
+        check_revoked(&self.0, &self.1).map(|()| false)
     }
 
     /// Takes bytes from the client; none: it has closed. Also returns whether there may be more.

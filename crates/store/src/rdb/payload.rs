@@ -12,6 +12,9 @@ use crate::level;
 /// Redis 8.8's version. Below [`level::SETTINGS`] the latest is [`VERSION_WITH_FIELD_TTLS`].
 const LATEST_VERSION: u16 = 14;
 
+/// From [`level::MEASURED`] on, a value's kind decides: later releases of Redis and Valkey add kinds, and change none.
+const FUTURE_VERSION: u16 = 99;
+
 pub(crate) fn encode(value: &Value, now: Clocks) -> Vec<u8> {
     match value.view().deadlines() {
         None => encode_as(value, VERSION, now),
@@ -51,6 +54,7 @@ impl<'a> Payload<'a> {
         let (body, version) = checked.split_last_chunk()?;
         let version = u16::from_le_bytes(*version);
         let latest = match level {
+            level::MEASURED.. => FUTURE_VERSION,
             level::SETTINGS.. => LATEST_VERSION,
             _ => VERSION_WITH_FIELD_TTLS,
         };
@@ -68,5 +72,28 @@ impl<'a> Payload<'a> {
         input.has_grown_strings = kind == super::kind::STRING && self.level >= level::FINGERPRINTS;
         read_value(&mut input, kind, self.version, sink)?;
         self.body.is_empty().then_some(()).ok_or(Problem::Trailing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn level_6_reads_the_known_kinds_of_later_versions() {
+        let read = |level, version, kind| {
+            let bytes = seal(vec![kind, 1, b'v'], version);
+            Some(
+                Payload::verify(&bytes, level)?
+                    .read(&mut |_| Ok(()))
+                    .is_ok(),
+            )
+        };
+        for version in [15, 81, 82] {
+            assert_eq!(read(level::FINGERPRINTS, version, 0), None);
+            assert_eq!(read(level::MEASURED, version, 0), Some(true));
+            assert_eq!(read(level::MEASURED, version, 77), Some(false));
+        }
+        assert_eq!(read(level::MEASURED, 255, 0), None);
     }
 }
