@@ -61,7 +61,6 @@ let
   # and their timeouts. Each has the one before it among its inputs.
   order = [
     "package"
-    "clippy"
     "tests"
     "vm-boot"
     "vm-group"
@@ -70,6 +69,8 @@ let
     "vm-power-cut"
     "vm-production"
     "vm-shards"
+    # A newer compiler has new lints, which mustn't hold back the others.
+    "clippy"
   ];
   before = builtins.listToAttrs (
     builtins.genList (place: {
@@ -96,7 +97,7 @@ in
 
   clippy = cargo "clippy" [
     pkgs.clippy
-  ] "cargo clippy --offline --workspace --all-targets -- -D warnings";
+  ] "cargo clippy --offline --workspace --all-targets --features bpf-asm/cli,electrode/testing -- -D warnings";
 
   rustfmt = cargo "rustfmt" [ pkgs.rustfmt ] "cargo fmt --all --check";
 

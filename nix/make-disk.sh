@@ -14,6 +14,10 @@ boot_mib=256 free_mib=512 bytes_per_inode=16384
 work=$(mktemp -d)
 trap 'chmod -R u+w "$work"; rm -rf "$work"' EXIT
 chmod g-s "$work"
+# New files inherit these attributes, and mke2fs copies them. A file system refuses those that it doesn't have.
+for attribute in A C D P S T c d j m t x; do
+    chattr "-$attribute" "$work" 2> /dev/null || true
+done
 
 # uuid PURPOSE: one that depends only on the names of the store paths.
 uuid() {

@@ -1,6 +1,7 @@
-# A container image with the command alone. The fast path needs the host's network and CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON.
+# A container image with the command and the public CA certificates. The fast path needs the host's network and CAP_BPF, CAP_NET_ADMIN, CAP_PERFMON.
 {
   lib,
+  cacert,
   dockerTools,
   electrode,
 }:
@@ -8,8 +9,14 @@ let
   image = dockerTools.buildLayeredImage {
     name = "electrode";
     tag = electrode.version;
-    contents = [ electrode ];
+    contents = [
+      electrode
+      cacert
+    ];
+    # For `import`, `restore` and a line `shards`.
+    extraCommands = "mkdir -m 1777 tmp";
     config = {
+      Env = [ "SSL_CERT_FILE=/etc/ssl/certs/ca-bundle.crt" ];
       Entrypoint = [ (lib.getExe electrode) ];
       WorkingDir = "/var/lib/electrode";
       Volumes."/var/lib/electrode" = { };

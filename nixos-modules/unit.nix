@@ -31,6 +31,8 @@ in
     # An exit by usage or configuration can't be mended by another start.
     RestartPreventExitStatus = 2;
     RestartSec = 1;
+    # With several shards, the others go on if the kernel kills one.
+    OOMPolicy = "continue";
     DynamicUser = true;
     StateDirectory = stateDirectory;
     StateDirectoryMode = "0700";

@@ -316,3 +316,68 @@ tests:
             exp_annotations:
               summary: "The group of r0 may have lost acknowledged writes."
               what_to_do: electrode status says which writes, and how to confirm the loss.
+  # Two shards on three machines. Shard 1 loses a replica after a minute, another after two, and the last after four.
+  - interval: 5s
+    input_series:
+      - {series: 'up{job="electrode", instance="m0:0"}', values: 1x120}
+      - {series: 'electrode_status{job="electrode", instance="m0:0", status="normal"}', values: 1x120}
+      - {series: 'electrode_voters{job="electrode", instance="m0:0", cluster_name="shop", shard="0", machine="0"}', values: 3x120}
+      - {series: 'up{job="electrode", instance="m0:1"}', values: 1x48 0x72}
+      - {series: 'electrode_status{job="electrode", instance="m0:1", status="normal"}', values: 1x48 stale}
+      - {series: 'electrode_voters{job="electrode", instance="m0:1", cluster_name="shop", shard="1", machine="0"}', values: 3x48 stale}
+      - {series: 'up{job="electrode", instance="m1:0"}', values: 1x120}
+      - {series: 'electrode_status{job="electrode", instance="m1:0", status="normal"}', values: 1x120}
+      - {series: 'electrode_voters{job="electrode", instance="m1:0", cluster_name="shop", shard="0", machine="1"}', values: 3x120}
+      - {series: 'up{job="electrode", instance="m1:1"}', values: 1x24 0x96}
+      - {series: 'electrode_status{job="electrode", instance="m1:1", status="normal"}', values: 1x24 stale}
+      - {series: 'electrode_voters{job="electrode", instance="m1:1", cluster_name="shop", shard="1", machine="1"}', values: 3x24 stale}
+      - {series: 'up{job="electrode", instance="m2:0"}', values: 1x120}
+      - {series: 'electrode_status{job="electrode", instance="m2:0", status="normal"}', values: 1x120}
+      - {series: 'electrode_voters{job="electrode", instance="m2:0", cluster_name="shop", shard="0", machine="2"}', values: 3x120}
+      - {series: 'up{job="electrode", instance="m2:1"}', values: 1x12 0x108}
+      - {series: 'electrode_status{job="electrode", instance="m2:1", status="normal"}', values: 1x12 stale}
+      - {series: 'electrode_voters{job="electrode", instance="m2:1", cluster_name="shop", shard="1", machine="2"}', values: 3x12 stale}
+    alert_rule_test:
+      - {eval_time: 110s, alertname: ElectrodeCannotServe, exp_alerts: []}
+      - eval_time: 3m
+        alertname: ElectrodeCannotServe
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster_name: shop, shard: "1"}
+            exp_annotations:
+              summary: "Shard 1: No majority of the group's replicas is normal, so it serves no requests."
+              what_to_do: Bring back the replicas that are down, or repair the network between them; `electrode status` shows which.
+      - eval_time: 10m
+        alertname: ElectrodeCannotServe
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster_name: shop, shard: "1"}
+            exp_annotations:
+              summary: "Shard 1: No majority of the group's replicas is normal, so it serves no requests."
+              what_to_do: Bring back the replicas that are down, or repair the network between them; `electrode status` shows which.
+  # Each of a machine's two shards has room, but not both together.
+  - interval: 5s
+    input_series:
+      - {series: 'electrode_voters{job="electrode", instance="m0:0", cluster_name="shop", shard="0", machine="0"}', values: 3x120}
+      - {series: 'electrode_resident_bytes{job="electrode", instance="m0:0"}', values: 45x120}
+      - {series: 'electrode_memory_limit_bytes{job="electrode", instance="m0:0"}', values: 100x120}
+      - {series: 'electrode_state_bytes{job="electrode", instance="m0:0"}', values: 30x120}
+      - {series: 'electrode_filesystem_free_bytes{job="electrode", instance="m0:0"}', values: 100x120}
+      - {series: 'electrode_voters{job="electrode", instance="m0:1", cluster_name="shop", shard="1", machine="0"}', values: 3x120}
+      - {series: 'electrode_resident_bytes{job="electrode", instance="m0:1"}', values: 45x120}
+      - {series: 'electrode_memory_limit_bytes{job="electrode", instance="m0:1"}', values: 100x120}
+      - {series: 'electrode_state_bytes{job="electrode", instance="m0:1"}', values: 30x120}
+      - {series: 'electrode_filesystem_free_bytes{job="electrode", instance="m0:1"}', values: 100x120}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: ElectrodeMemoryNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: electrode, instance: "m0:0"}
+            exp_annotations:
+              summary: "m0:0 uses over 80 % of the memory of its machine or container."
+              what_to_do: "Add memory, or lower maxmemory. All replicas hold the same data, so they may run out together."
+      - eval_time: 9m
+        alertname: ElectrodeDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: electrode, instance: "m0:0"}
+            exp_annotations:
+              summary: "m0:0: the filesystem of the state directory has less than 10 % free, or less than twice the state."
+              what_to_do: "Free or add space. Checkpoints and the state saved at a stop are written there."

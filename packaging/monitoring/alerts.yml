@@ -3,13 +3,38 @@
 groups:
   - name: electrode
     rules:
+      # A shard whose replicas are all down is known from earlier scrapes, for as long as they are targets.
+      - record: shard:electrode_voters:max
+        expr: |
+          max by (cluster_name, shard) (electrode_voters)
+          or max by (cluster_name, shard) (last_over_time(electrode_voters[1d]) and on (instance) up{job="electrode"} == 0)
+
+      # The shards of a line `shards` share their machine's memory and disk. Its shard 0 gets their sums.
+      - record: instance:electrode_voters:machine
+        expr: group by (instance, job, cluster_name, machine, shard) (electrode_voters{machine!=""})
+      - record: machine:electrode_resident_bytes:sum
+        expr: |
+          sum by (cluster_name, machine) (electrode_resident_bytes * on (instance) group_right instance:electrode_voters:machine)
+          * on (cluster_name, machine) group_right instance:electrode_voters:machine{shard="0"}
+      - record: machine:electrode_state_bytes:sum
+        expr: |
+          sum by (cluster_name, machine) (electrode_state_bytes * on (instance) group_right instance:electrode_voters:machine)
+          * on (cluster_name, machine) group_right instance:electrode_voters:machine{shard="0"}
+
+      # Releases before 0.6.0 name no shard. The last line is for those, and for replicas that have never been scraped.
       - alert: ElectrodeCannotServe
-        expr: 2 * (sum(electrode_status{status="normal"}) or vector(0)) <= count(up{job="electrode"})
+        expr: |
+          2 * (
+            count by (cluster_name, shard) (electrode_voters and on (instance) electrode_status{status="normal"} == 1)
+            or 0 * shard:electrode_voters:max
+          ) <= shard:electrode_voters:max
+            unless on () (electrode_view unless on (instance) electrode_voters)
+          or on () 2 * (sum(electrode_status{status="normal"}) or vector(0)) <= count(up{job="electrode"})
         for: 5s
         labels:
           severity: critical
         annotations:
-          summary: No majority of the group's replicas is normal, so it serves no requests.
+          summary: "{{ with $labels.shard }}Shard {{ . }}: {{ end }}No majority of the group's replicas is normal, so it serves no requests."
           what_to_do: Bring back the replicas that are down, or repair the network between them; `electrode status` shows which.
 
       - alert: ElectrodeReplicaDown
@@ -128,7 +153,9 @@ groups:
           what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or memory-limit, or choose a maxmemory-policy."
 
       - alert: ElectrodeMemoryNearlyFull
-        expr: electrode_resident_bytes > 0.8 * electrode_memory_limit_bytes
+        expr: |
+          electrode_resident_bytes > 0.8 * electrode_memory_limit_bytes
+          or electrode_resident_bytes and on (instance) machine:electrode_resident_bytes:sum > on (instance) 0.8 * electrode_memory_limit_bytes
         for: 5m
         labels:
           severity: warning
@@ -140,6 +167,7 @@ groups:
         expr: |
           electrode_filesystem_free_bytes < 0.1 * electrode_filesystem_size_bytes
           or electrode_filesystem_free_bytes < 2 * electrode_state_bytes
+          or electrode_filesystem_free_bytes and on (instance) 2 * machine:electrode_state_bytes:sum > on (instance) electrode_filesystem_free_bytes
         for: 5m
         labels:
           severity: warning

@@ -22,6 +22,7 @@ mod memory;
 mod memory_limit;
 mod metrics;
 mod native_port;
+mod one_address;
 mod page;
 mod previous_commands;
 mod production;

@@ -21,7 +21,7 @@ mod spool;
 mod spreading;
 mod supervisor;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -269,6 +269,21 @@ impl Replica {
     }
 }
 
+/// `[::]` takes both families. If the kernel has no IPv6, it stands for `0.0.0.0`.
+fn listen_without_ipv6(arguments: &mut Replica) {
+    let lacks_ipv6 = || UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_err();
+    let ports = [
+        &mut arguments.resp,
+        &mut arguments.resp_sentinel,
+        &mut arguments.http,
+    ];
+    for address in ports.into_iter().flatten() {
+        if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+    }
+}
+
 pub(crate) fn run(mut arguments: Replica) -> ExitCode {
     let of_unit = || Some(directory("CONFIGURATION_DIRECTORY")?.join("log-level"));
     let level_file = arguments.log_level_file.clone().or_else(of_unit);
@@ -279,6 +294,7 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    listen_without_ipv6(&mut arguments);
     let ended = match shards::prepare(&mut arguments) {
         Ok(None) => serve(arguments, &words),
         Ok(Some(count)) => return supervisor::run(&arguments, count, &words),

@@ -6,7 +6,7 @@ use std::ops::{Index, IndexMut};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use electrode_vr::Time;
+use electrode_vr::{MAX_REPLICAS, Time};
 
 use crate::by_id::ById;
 use crate::protocol::encode::Protocol;
@@ -32,10 +32,19 @@ pub(crate) struct Clients {
     listening: usize,
 }
 
+/// A connection's number has its replica's index plus one above so many bits. It stays below 2^53, which JavaScript and Lua need.
+const OWN_BITS: u32 = 49;
+
+/// The number before that of a process's first connection. Behind one address, a client may name a connection of another
+/// replica, or of an earlier process. Those have other numbers, unless a process takes a million connections a second.
+pub(crate) fn first_id(replica: u8, unix_ms: u64) -> u64 {
+    ((u64::from(replica) + 1) << OWN_BITS) | ((unix_ms % (1 << (OWN_BITS - 11))) << 10)
+}
+
 /// The ends of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
-    /// Its number, from 1.
+    /// Its number, which is unique in the group.
     pub(crate) id: u64,
     /// The client's address.
     pub(crate) peer: SocketAddr,
@@ -43,6 +52,20 @@ pub(crate) struct Identity {
     pub(crate) local: SocketAddr,
     /// Whether that is the Sentinel port.
     pub(crate) is_sentinel: bool,
+}
+
+impl Identity {
+    /// Fails if this client names a connection of another replica.
+    pub(crate) fn expect_here(&self, id: i64) -> Result<(), &'static str> {
+        let replica = id.max(0).cast_unsigned() >> OWN_BITS;
+        match (1..=MAX_REPLICAS as u64).contains(&replica) && replica != self.id >> OWN_BITS {
+            true => Err(
+                "ERR That client ID belongs to another replica: connect both clients to one replica's own address, \
+                or use RESP3, where tracking needs no REDIRECT",
+            ),
+            false => Ok(()),
+        }
+    }
 }
 
 /// A connection as others see it.

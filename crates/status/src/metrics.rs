@@ -218,6 +218,25 @@ impl Page {
             "1 for the replica's durability mode.",
         );
         self.sample("durability", &[("mode", &report.durability)], 1);
+        let help = "Voters of the group. In a cluster the labels name the shard, and with a line `shards` the machine.";
+        self.metric("voters", "gauge", help);
+        let cluster = report.cluster.as_ref();
+        let (shard, machine) = (
+            cluster.map(|it| it.shard.to_string()),
+            cluster
+                .and_then(|it| it.most_shards)
+                .map(|_| report.index.to_string()),
+        );
+        let labels = [
+            ("cluster_name", cluster.map_or("", |it| &it.name)),
+            ("shard", shard.as_deref().unwrap_or("")),
+            ("machine", machine.as_deref().unwrap_or("")),
+        ];
+        let standings = report.peers.iter().map(|peer| &peer.standing);
+        let voters = standings
+            .chain([&report.standing])
+            .filter(|it| *it == "voter");
+        self.sample("voters", &labels, voters.count() as u64);
     }
 
     /// The disk of the log, in disk mode.
@@ -455,6 +474,7 @@ mod tests {
         let page = render(&report, &[("things_total", "Things.", 2)]);
         for line in [
             "electrode_view 7",
+            "electrode_voters{cluster_name=\"\",shard=\"\",machine=\"\"} 0",
             "electrode_commit_seconds_bucket{le=\"0.00005\"} 3",
             "electrode_commit_seconds_bucket{le=\"0.0002\"} 7",
             "electrode_commit_seconds_sum 0.0009",

@@ -5,6 +5,7 @@ mod headline;
 mod unit;
 
 use std::fmt::Write as _;
+use std::time::SystemTime;
 
 use crate::history::{History, Load};
 use crate::query::{Answer, Health};
@@ -104,6 +105,13 @@ pub(crate) fn render(
     } else {
         header(&Headline::of_group(answers), &mut page);
     }
+    let _ = writeln!(
+        page,
+        "<p>Group {}, with durability {}. The data are of {}.</p>",
+        escaped(own.group.as_deref().unwrap_or("without an ID yet")),
+        escaped(&own.durability),
+        humantime::format_rfc3339_seconds(SystemTime::now())
+    );
     charts::render(history, Load::of(answers), &mut page);
     replica_table(answers, &mut page);
     let _ = writeln!(
@@ -312,6 +320,7 @@ mod tests {
         ];
         let parts = [
             "<h1>The group is not serving",
+            "The data are of 20",
             "<td class=number>4,711<",
             "&lt;script&gt; &amp; &quot;more&quot;",
             "unreachable: no answer in 300 ms",

@@ -49,14 +49,15 @@ spec:
             - --accelerate
             - $(ACCELERATE)
             - --durability
-            - disk
+            - $(DURABILITY)
             - --state-dir
             - /var/lib/electrode/state
             - --require-client-key
             - --resp
-            - 0.0.0.0:6379
+            # IPv4 and IPv6.
+            - "[::]:6379"
             - --http
-            - 0.0.0.0:9100
+            - "[::]:9100"
           env:
             # The number at the end of the pod's name.
             - name: INDEX
@@ -65,6 +66,8 @@ spec:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: ACCELERATE
               value: none
+            - name: DURABILITY
+              value: disk
             # Commands under `kubectl exec` use these three as well.
             - name: ELECTRODE_CONFIG
               value: /etc/electrode/config.txt
@@ -119,7 +122,12 @@ spec:
             - name: credentials
               mountPath: /run/credentials/electrode
               readOnly: true
+            - name: tmp
+              mountPath: /tmp
       volumes:
+        # For `electrode import` and `restore`.
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap:
             name: electrode

@@ -15,7 +15,7 @@ patches:
         value: --resp-sentinel
       - op: add
         path: /spec/template/spec/containers/0/args/-
-        value: 0.0.0.0:26379
+        value: "[::]:26379"
       - op: add
         path: /spec/template/spec/containers/0/ports/-
         value: {name: sentinel, containerPort: 26379}

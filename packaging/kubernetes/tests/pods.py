@@ -23,21 +23,22 @@ def sh(line):
 
 class Pod:
     def __init__(self, node, index, number):
-        self.node, self.index, self.address = node, index, f"10.99.0.{number}"
+        self.node, self.index, self.address = node, index, f"fd99::{number}" if node.has_ipv6 else f"10.99.0.{number}"
+        network = f"{self.address}/64 nodad" if node.has_ipv6 else f"{self.address}/24"
         service = node.objects["StatefulSet", node.name]["spec"]["serviceName"]
         self.dns_name = f"{node.name}-{index}.{service}.electrode.svc.cluster.local"
         self.published = time.monotonic() + 1
         self.spec = node.objects["StatefulSet", node.name]["spec"]["template"]["spec"]
         [self.container] = self.spec["containers"]
         self.root, self.log = node.directory / f"root-{number}", node.directory / f"{node.name}-{index}.log"
-        self.process = None
+        self.process, self.writable = None, []
         self.sandbox = subprocess.Popen(["unshare", "--net", "sh", "-c", "echo; exec sleep 3600"], stdout=-1)
         self.sandbox.stdout.readline()
         self.enter = ["nsenter", f"--net=/proc/{self.sandbox.pid}/ns/net"]
         inside = shlex.join(self.enter)
         sh(f"""ip link add pod{number} type veth peer name eth0 netns {self.sandbox.pid}
             ip link set pod{number} master node up
-            {inside} sh -ec 'ip link set lo up; ip link set eth0 up; ip address add {self.address}/24 dev eth0'""")
+            {inside} sh -ec 'ip link set lo up; ip link set eth0 up; ip address add dev eth0 {network}'""")
         (self.root / "etc").mkdir(parents=True)
         self.mounts = {path: path for path in ("/usr", "/lib", "/lib64", "/proc", "/dev") if os.path.exists(path)}
         self.mounts.update({mount["mountPath"]: self.volume(mount["name"]) for mount in self.container["volumeMounts"]})
@@ -54,17 +55,22 @@ class Pod:
         if volume and "configMap" in volume:
             for key, text in self.node.objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
                 (directory / key).write_text(text)
-        elif volume:
+        elif volume and "secret" in volume:
             data = self.node.objects["Secret", volume["secret"]["secretName"]]["data"]
             for item in volume["secret"]["items"]:
                 (directory / item["path"]).write_bytes(base64.b64decode(data[item["key"]]))
                 (directory / item["path"]).chmod(volume["secret"]["defaultMode"])
-        rights = "g+rX" if volume else "g+rwX"
+        else:
+            self.writable.append(directory)
+            if volume and volume["emptyDir"].get("medium") == "Memory":
+                sh(f"mount -t tmpfs tmpfs {directory}")
+        rights = "g+rwX" if directory in self.writable else "g+rX"
         sh(f"chgrp -R {self.spec['securityContext']['fsGroup']} {directory}; chmod -R {rights} {directory}")
         return directory
 
     def command(self, words):
         fields = {"metadata.labels['apps.kubernetes.io/pod-index']": str(self.index)}
+        fields["metadata.name"] = f"{self.node.name}-{self.index}"
         variables = {
             each["name"]: each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
             for each in self.container["env"]
@@ -78,7 +84,7 @@ class Pod:
         run += [*(f"{name}={value}" for name, value in variables.items()), "/bin/electrode", *words]
         lines = [f"mount --bind -o ro {self.root} {self.root}", f"mount -t sysfs -o ro sysfs {self.root}/sys"]
         for path, source in self.mounts.items():
-            mode = "rw" if source == self.node.claim(self.index) or path == "/dev" else "ro"
+            mode = "rw" if source in self.writable or path == "/dev" else "ro"
             lines.append(f"mount --bind -o {mode} {source} {self.root}{path}")
         return [*self.enter, "unshare", "--mount", "sh", "-ec", "\n".join([*lines, f"exec {shlex.join(run)}"])]
 
@@ -121,9 +127,10 @@ class Node:
 
     def __init__(self, directory, binary, name="electrode"):
         self.directory, self.binary, self.name, self.objects, self.pods = directory, binary, name, {}, {}
-        self.ready = []
+        self.ready, self.has_ipv6 = [], False
         if not self.all:
             sh("ip link set lo up; ip link add node up type bridge; ip address add 10.99.0.1/24 dev node")
+            sh("ip address add fd99::1/64 dev node nodad")
         self.all.append(self)
 
     def claim(self, index):

@@ -6,9 +6,13 @@ It runs in network and PID namespaces of its own, so nothing outlives it.
 import json
 import os
 import random
+import re
 import secrets
+import shlex
 import shutil
 import socket
+import ssl
+import subprocess
 import sys
 import tempfile
 import threading
@@ -25,13 +29,18 @@ PASSWORD = secrets.token_hex()
 class Load(threading.Thread):
     """Writes new keys through any ready pod, as the Service for Redis clients would have it."""
 
-    def __init__(self, node):
+    def __init__(self, node, tls=None):
         super().__init__(daemon=True)
-        self.node, self.acknowledged = node, []
-        [self.port] = [port["targetPort"] for port in node.objects["Service", "electrode-redis"]["spec"]["ports"]]
+        self.node, self.acknowledged, self.tls = node, [], tls
+        ports = node.objects["Service", "electrode-redis"]["spec"]["ports"]
+        [self.port] = [port["targetPort"] for port in ports if port["name"] == "redis"]
 
     def connect(self):
-        stream = socket.create_connection((random.choice(self.node.ready).address, self.port), 10).makefile("rwb")
+        pod = random.choice(self.node.ready)
+        connection = socket.create_connection((pod.address, self.port), 10)
+        if self.tls:
+            connection = self.tls.wrap_socket(connection, server_hostname=pod.dns_name)
+        stream = connection.makefile("rwb")
         assert call(stream, f"AUTH {PASSWORD}") in (b"+OK\r\n", b"")
         return stream
 
@@ -64,12 +73,14 @@ def call(stream, line):
 
 
 def apply_all(directory):
-    """The objects of the base, of the base grown to five, of that with each overlay, and of the cluster."""
+    """The objects of the base, of the base grown to five, of that with each overlay, of the cluster, and for production."""
     server = ApiServer(directory)
     server.kubectl("create", "namespace", "electrode")
     server.kubectl("label", "namespace", "electrode", "pod-security.kubernetes.io/enforce=restricted")
-    key, users = f"group-key={secrets.token_hex(16)}", f"resp-users=user default on >{PASSWORD} ~* &* +@all"
-    server.kubectl("create", "secret", "generic", "electrode", f"--from-literal={key}", f"--from-literal={users}")
+    page = (MANIFESTS / "../../docs/operating/kubernetes.md").read_text()
+    [block] = [block for block in page.split("```") if "create secret" in block]
+    script = f'kubectl() {{ command {shlex.join(server.command)} "$@"; }}' + block.removeprefix("sh")
+    subprocess.run(["sh", "-ec", script], cwd=directory, env={**os.environ, "PASSWORD": PASSWORD}, check=True)
     copy = shutil.copytree(MANIFESTS, directory / "manifests")
 
     def apply(variant, restricted):
@@ -85,6 +96,9 @@ def apply_all(directory):
     server.kubectl("apply", "--validate=strict", "--kustomize", str(copy / "cluster"))
     cluster = server.objects()
     assert server.admits(cluster["StatefulSet", "electrode-shard0"]["spec"]["template"])
+    production = apply("production", True)
+    server.kubectl("delete", "statefulset", "electrode")
+    server.kubectl("delete", "service", "electrode-redis")
     base = apply("base", True)
     with (copy / "base/config.txt").open("a") as config:
         config.writelines(f"replica electrode-{index}.{DOMAIN}:51510\n" for index in (3, 4))
@@ -93,12 +107,12 @@ def apply_all(directory):
     variants = base, apply("base", True), apply("sentinel", True), apply("accelerated", False)
     print(f"ok  Kubernetes {json.loads(server.kubectl('get', '--raw=/version'))['gitVersion']} accepts the manifests")
     server.stop()
-    return *variants, cluster
+    return *variants, cluster, production
 
 
 def test(directory, binary):
     node = Node(directory, binary)
-    node.objects, grown, sentinel, accelerated, cluster = apply_all(directory)
+    node.objects, grown, sentinel, accelerated, cluster, production = apply_all(directory)
     load = Load(node)
     load.start()
     node.wait_ready()
@@ -158,9 +172,37 @@ def test(directory, binary):
     load.check("the accelerated overlay")
 
     for index in list(node.pods):
+        node.delete(index, with_claim=True)
+    node.ready = []
+    test_production(directory, binary, production)
+    test_cluster(directory, binary, cluster)
+
+
+def test_production(directory, binary, objects):
+    node = Node(directory, binary)
+    node.objects, node.has_ipv6 = objects, True
+    load = Load(node, ssl.create_default_context(cafile=directory / "certificate.pem"))
+    load.start()
+    node.wait_ready()
+    load.check("production, on IPv6")
+    node.roll()
+    load.check("production: a rolling restart")
+    for pod in node.pods.values():
+        pod.process.kill()
+        pod.process.wait()
+    node.wait_ready()
+    load.check("production: all containers killed at once")
+
+    pod = node.pods[0]
+    said = pod.execute("doctor")
+    for subject in ("durability", "read leases", "group key", "encryption", "memory limit", "Redis users"):
+        assert re.search(f"^ok +{subject} ", said, re.MULTILINE), said
+    pod.execute("export", "--output", "/tmp/dump.rdb")
+    pod.execute("import", "--check", "/tmp/dump.rdb")
+    assert "WARN /run/electrode" not in pod.log.read_text()
+    for index in list(node.pods):
         node.delete(index)
     node.ready = []
-    test_cluster(directory, binary, cluster)
 
 
 def test_cluster(directory, binary, objects):

@@ -1,6 +1,7 @@
 //! The metrics of the store and the Redis port.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use super::harness::Group;
 use crate::setup::{self, Part};
@@ -62,5 +63,20 @@ fn they_count_what_clients_do_and_the_alerts_and_the_dashboard_find_them() {
         for name in names {
             group.poll(name, || group.metric(1, name));
         }
+    }
+}
+
+#[test]
+fn promtool_passes_the_tests_of_the_alerts() {
+    if electrode_testkit::require_tool("promtool") {
+        let file = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../packaging/monitoring/alerts.test.yml"
+        );
+        let output = Command::new("promtool")
+            .args(["test", "rules", file])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 }

@@ -57,6 +57,8 @@ const ALL: &[&str] = &[
     "cli/system::redis::footprint::large_disks_",
     // It fills three replicas of 1 GiB several times.
     "cli/system::redis::memory_limit::",
+    // It needs promtool in PATH.
+    "cli/system::redis::metrics::promtool_",
     // These need Valkey 9 and Redis 8.8 in PATH.
     "cli/system::redis::aof::later::",
     "cli/system::redis::cluster::against_redis::later::",
@@ -135,6 +137,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::failover::",
     "cli/system::redis::failures::",
     "cli/system::redis::jobs::",
+    "cli/system::redis::one_address::ping_",
     "cli/system::redis::page::",
     "cli/system::redis::production::redis_py_",
     "cli/system::redis::roles::redis_py_",

@@ -40,6 +40,7 @@ use crate::users::{read_users, read_users_again};
 /// The Redis server as the command line describes it. Without `--resp` it has no port, and only reports
 /// the flags and evicts.
 pub(super) struct ServerOptions {
+    index: u8,
     addresses: Option<Addresses>,
     users_file: Option<PathBuf>,
     tls: Option<Tls>,
@@ -148,6 +149,7 @@ impl ServerOptions {
             ..defaults
         };
         let mut options = ServerOptions {
+            index: arguments.index,
             addresses,
             users_file: None,
             tls: None,
@@ -236,7 +238,7 @@ impl ServerOptions {
             resources: (self.needs.map(|needs| needs.watch(replica))).transpose()?,
             version: None,
         };
-        let sockets = without_signals(|| {
+        let mut sockets = without_signals(|| {
             Sockets::listen(
                 self.addresses.as_mut(),
                 replica,
@@ -244,6 +246,7 @@ impl ServerOptions {
                 self.tls,
             )
         })??;
+        sockets.number_clients(self.index);
         if let Some(addresses) = self.addresses {
             tracing::info!(encrypted, "serving Redis clients at {}", addresses.data);
             if let Some(address) = addresses.sentinel {

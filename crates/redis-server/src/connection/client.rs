@@ -108,6 +108,7 @@ impl Connection {
                     let more = rest.iter().map_while(|word| integer(word));
                     let first = integer(value).ok_or("ERR Invalid client ID")?;
                     let ids: Vec<i64> = [first].into_iter().chain(more).collect();
+                    ids.iter().try_for_each(|id| self.client.expect_here(*id))?;
                     filters = &rest[ids.len() - 1..];
                     found.retain(|client| ids.contains(&client.identity.id.cast_signed()));
                 }
@@ -173,6 +174,9 @@ impl Connection {
                 "ERR value is not an integer or out of range",
             ));
         };
+        if let Err(error) = self.client.expect_here(id) {
+            return self.say(&Answer::Error(error));
+        }
         let (id, clients) = (id.cast_unsigned(), &mut service.hub.clients);
         let is_blocked = clients
             .get(id)

@@ -14,6 +14,8 @@ use crate::request::{self, Call, Outcome};
 use crate::service::Service;
 use electrode_redis_machine::clock::time;
 
+const OUT_OF_SERVICE: &str = "MASTERDOWN this replica has no quorum, or is recovering: use another";
+
 impl Connection {
     /// Begins one of the server's own commands. Those about channels run at their place in the log, so
     /// that all replicas know the same subscribers.
@@ -176,6 +178,10 @@ impl Connection {
                 self.say(&Answer::Status("OK"));
             }
             Here::Multi => self.multi(service),
+            // A balancer checks by PING. A Sentinel that is up says so, whatever it knows of the group.
+            Here::Ping if service.is_out_of_service() && !self.client.is_sentinel => {
+                return Err(OUT_OF_SERVICE.into());
+            }
             Here::Ping => self.ping(words),
             Here::PubSub => self.pubsub(service, sub.unwrap_or_default(), words),
             Here::Quit => {

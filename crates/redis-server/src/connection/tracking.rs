@@ -139,8 +139,9 @@ impl Connection {
         while let Some(word) = words.next() {
             let chosen = match &word.to_ascii_lowercase()[..] {
                 b"redirect" => {
-                    let target =
-                        integer(words.next().ok_or(SYNTAX)?).and_then(|it| u64::try_from(it).ok());
+                    let target = integer(words.next().ok_or(SYNTAX)?);
+                    self.client.expect_here(target.unwrap_or(0))?;
+                    let target = target.and_then(|it| u64::try_from(it).ok());
                     let clients = &service.hub.clients;
                     let target = target
                         .filter(|id| clients.get(*id).is_some_and(|it| !it.identity.is_sentinel));

@@ -158,7 +158,8 @@ fn a_client_that_comes_to_a_replica_out_of_service_is_closed_after_its_first_err
     lab.settle();
     lab.wait(1000);
     let client = lab.connect();
-    assert_eq!(lab.say(&client, b"ping\r\nget k\r\n"), "+PONG ");
+    let said = lab.say(&client, b"ping\r\nget k\r\n");
+    assert!(said.starts_with("-MASTERDOWN"), "{said}");
     lab.wait(5000);
     let said = lab.say(&client, b"");
     assert!(

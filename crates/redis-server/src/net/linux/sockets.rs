@@ -17,6 +17,7 @@ use rustix::time::Timespec;
 use super::groups::Sessions;
 use super::handshakes::Handshakes;
 use crate::by_id::ById;
+use crate::clients::first_id;
 use crate::cluster::Groups;
 use crate::group::{Readiness, Transport, append_by};
 use crate::net::tls::{Session, Tls};
@@ -124,6 +125,12 @@ impl Sockets {
         })
     }
 
+    /// Gives the connections of the replica with this index numbers that no other process of its group uses.
+    pub fn number_clients(&mut self, replica: u8) {
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        self.last_id = first_id(replica, u64::try_from(now.as_millis()).unwrap_or(0));
+    }
+
     /// Adds the sessions with the other groups of a cluster.
     pub(super) fn add_groups(&mut self, sessions: Sessions) -> io::Result<()> {
         watch(&self.epoll, &sessions, TO_GROUPS)?;
@@ -206,6 +213,11 @@ impl Sockets {
         is_sentinel: bool,
     ) -> io::Result<()> {
         let addresses = [stream.peer_addr()?, stream.local_addr()?];
+        // A listener at `[::]` reports an IPv4 address as `::ffff:10.0.0.1`.
+        let addresses = addresses.map(|mut address| {
+            address.set_ip(address.ip().to_canonical());
+            address
+        });
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
         // As in Redis: a blocked client whose machine has failed is noticed after ten minutes.
