@@ -86,7 +86,9 @@ pub enum RequestError {
         found: GroupId,
     },
     /// The request was a read, but its operation may change the state; it was not executed.
-    #[error("the operation isn't read-only: it was not executed")]
+    #[error(
+        "the operation isn't read-only, or the replica's log names a panic in this read: it was not executed"
+    )]
     NotRead,
     /// The client's key doesn't allow the operation; it was not executed.
     #[error("this client's key doesn't allow the operation: it was not executed")]

@@ -118,14 +118,17 @@ struct Waits {
     given: u64,
     /// Commands that were done at the last look.
     answered: u64,
-    /// When a command was last seen done, or when none was waiting.
+    /// When a command was last seen done, or first seen waiting.
     since: Time,
+    /// Whether one was waiting at the last look. The replica may have spent any time since in a slow op.
+    was_busy: bool,
 }
 
 impl Waits {
     /// Whether a command has been waiting for [`DISK_HANGS`] while none was done.
     fn hangs(&mut self, answered: u64, now: Time) -> bool {
-        if answered != self.answered || answered == self.given {
+        let was_busy = std::mem::replace(&mut self.was_busy, answered != self.given);
+        if answered != self.answered || !was_busy {
             (self.answered, self.since) = (answered, now);
         }
         now >= self.since.plus(DISK_HANGS)

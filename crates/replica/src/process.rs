@@ -34,7 +34,6 @@ use electrode_wire::admission::Refusals;
 use electrode_wire::cipher::TRAILER_BYTES;
 use electrode_wire::{HEADER_BYTES, Key};
 use nix::sys::signal::Signal;
-use nix::sys::signalfd::SignalFd;
 use smol::channel::Receiver;
 
 use crate::background::Background;
@@ -42,6 +41,7 @@ use crate::clock::{self, Entropy};
 use crate::commit_times::CommitTimes;
 use crate::error::RunError;
 use crate::fast_path::FastPath;
+use crate::guard::guard;
 use crate::journal;
 use crate::key_files;
 use crate::linux::{Linux, Outgoing, Streaming};
@@ -51,10 +51,11 @@ use crate::reactor::{CLIENT, Reactor, Ready, Source};
 use crate::redis_port::RedisPort;
 use crate::role::RoleWatch;
 use crate::saved;
+use crate::signals::Signals;
 use crate::socket::Socket;
 use crate::state::{Keeper, StateDir, Watch};
 use crate::stop::{Stop, Told};
-use crate::supervisor::{Supervisor, signals};
+use crate::supervisor::Supervisor;
 pub use access::OPEN_PORT;
 use access::read_client_keys;
 use coming::Coming;
@@ -74,7 +75,7 @@ pub struct Process<'m> {
     background: Background,
     questions: Receiver<metrics::Ask>,
     // Watched by the reactor as long as it lives.
-    signals: Option<SignalFd>,
+    signals: Option<Signals>,
     durability: Durability,
     /// Where the group's keys are.
     key_file: Option<PathBuf>,
@@ -107,11 +108,8 @@ impl<'m> Process<'m> {
     /// The replica can't start.
     pub fn new<S: StateMachine + 'm>(mut options: Options, machine: S) -> Result<Self, RunError> {
         let app = options.app.take().unwrap_or_else(type_name::<S>);
-        Process::start(
-            options,
-            app,
-            AnyMachine::guarded(machine, crate::panics::name_op),
-        )
+        let guard = guard(options.durability, machine.as_core().is_none());
+        Process::start(options, app, AnyMachine::guarded(machine, guard))
     }
 
     fn start(mut options: Options, app: String, machine: AnyMachine<'m>) -> Result<Self, RunError> {
@@ -130,7 +128,7 @@ impl<'m> Process<'m> {
         let hang_up =
             options.key_file.is_some() || options.client_keys.is_some() || options.reload.is_some();
         // Before any thread starts, so that none takes the signals.
-        let signals = options.handle_signals.then(|| signals(hang_up));
+        let signals = options.handle_signals.then(|| Signals::take(hang_up));
         let signals = signals.transpose();
         let signals = signals.map_err(RunError::system("blocking signals"))?;
         let mut entropy =
@@ -256,7 +254,8 @@ impl<'m> Process<'m> {
         };
         let mut sources = linux.sources();
         sources.push((background.as_fd(), Source::Background));
-        sources.extend(signals.as_ref().map(|it| (it.as_fd(), Source::Signal)));
+        let descriptors = signals.iter().flat_map(Signals::descriptors);
+        sources.extend(descriptors.map(|it| (it, Source::Signal)));
         sources.extend(options.stop.as_ref().map(|it| (it.as_fd(), Source::Stop)));
         let reactor =
             Reactor::watching(&sources).map_err(RunError::system("creating an epoll instance"))?;
@@ -406,18 +405,15 @@ impl<'m> Process<'m> {
 
     /// A signal came; true when this replica is to end at once.
     fn told_by_signal(&mut self) -> Result<bool, RunError> {
-        let read = |signals: &mut SignalFd| signals.read_signal();
-        let Some(Ok(Some(signal))) = self.signals.as_mut().map(read) else {
-            return Ok(false);
-        };
-        if i32::try_from(signal.ssi_signo) == Ok(Signal::SIGHUP as i32) {
-            self.read_keys();
-            if let Some(Reload(reload)) = &self.reload {
-                reload();
+        for signal in self.signals.as_mut().map_or(Vec::new(), Signals::received) {
+            if signal == Signal::SIGHUP {
+                self.read_keys();
+                self.reload.iter().for_each(|Reload(reload)| reload());
+            } else if self.told_to_leave()? {
+                return Ok(true);
             }
-            return Ok(false);
         }
-        self.told_to_leave()
+        Ok(false)
     }
 
     /// Reads all keys again. If a file has none, the present ones stay.

@@ -15,8 +15,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use electrode_vr::{Durability, Time};
-use nix::sys::signal::{SigSet, SigmaskHow, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::signal::{SigSet, SigmaskHow};
 
 use crate::calls::counted;
 use crate::clock::MS;
@@ -226,17 +225,6 @@ fn connected(address: &SocketAddr) -> io::Result<UnixDatagram> {
     socket.set_nonblocking(true)?;
     socket.connect_addr(address)?;
     Ok(socket)
-}
-
-/// Blocks SIGTERM and SIGINT for this thread, and SIGHUP if that has a meaning. Returns a descriptor
-/// that is readable when one of them came.
-pub(crate) fn signals(hang_up: bool) -> nix::Result<SignalFd> {
-    let mut signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
-    if hang_up {
-        signals.add(Signal::SIGHUP);
-    }
-    signals.thread_block()?;
-    SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
 }
 
 /// Runs `start` with all signals blocked. Threads that it starts inherit that, and so leave the

@@ -16,8 +16,10 @@ use crate::pieces::Pieces;
 use crate::state_machine::{Context, RestoreError, StateMachine};
 pub use snapshot::AnySnapshot;
 
-/// A function that runs each step of the log. A replica uses it to name the op in a panic's message.
-pub type Guard = fn(&Context, &mut dyn FnMut());
+/// A function that runs each step of the log, with its context. A replica uses it to name an op that panics or is slow.
+///
+/// It also runs a user's code for a read, without a context. That changes nothing, so the guard may end its panic.
+pub type Guard = fn(Option<&Context>, &mut dyn FnMut());
 
 /// A state machine of any type, with all methods of [`CoreMachine`].
 pub struct AnyMachine<'m>(Box<dyn Erased + 'm>);
@@ -118,7 +120,14 @@ struct Wrapper<S> {
 impl<S> Wrapper<S> {
     fn run_step<R: Default>(&mut self, context: &Context, mut step: impl FnMut(&mut S) -> R) -> R {
         let mut result = R::default();
-        (self.guard)(context, &mut || result = step(&mut self.machine));
+        (self.guard)(Some(context), &mut || result = step(&mut self.machine));
+        result
+    }
+
+    /// The default if it has panicked.
+    fn run_read<R: Default>(&self, mut read: impl FnMut(&S) -> R) -> R {
+        let mut result = R::default();
+        (self.guard)(None, &mut || result = read(&self.machine));
         result
     }
 }
@@ -143,15 +152,24 @@ impl<S: StateMachine> StateMachine for Wrapper<S> {
     }
 
     fn is_read(&self, op: &[u8]) -> bool {
-        self.machine.is_read(op)
+        match self.machine.as_core() {
+            Some(core) => core.is_read(op),
+            None => self.run_read(|machine| machine.is_read(op)),
+        }
     }
 
     fn is_within(&self, op: &[u8], prefix: &[u8]) -> bool {
-        self.machine.is_within(op, prefix)
+        match self.machine.as_core() {
+            Some(core) => core.is_within(op, prefix),
+            None => self.run_read(|machine| machine.is_within(op, prefix)),
+        }
     }
 
     fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
-        self.machine.keys(op, name)
+        match self.machine.as_core() {
+            Some(core) => core.keys(op, name),
+            None => self.run_read(|machine| machine.keys(op, name)),
+        }
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
@@ -205,6 +223,11 @@ impl<S: StateMachine> StateMachine for Wrapper<S> {
 
 impl<S: StateMachine> CoreMachine for Wrapper<S> {
     fn apply_shared(&mut self, context: &Context, op: &Payload) -> Vec<u8> {
+        if self.machine.as_core().is_none() && self.run_read(|machine| machine.is_read(op)) {
+            let mut result = Vec::new();
+            (self.guard)(None, &mut || result = self.machine.apply(context, op));
+            return result;
+        }
         self.run_step(context, |machine| match machine.as_core_mut() {
             Some(core) => core.apply_shared(context, op),
             None => machine.apply(context, op),
@@ -214,7 +237,7 @@ impl<S: StateMachine> CoreMachine for Wrapper<S> {
     fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
         match self.machine.as_core() {
             Some(core) => core.read_at(elapsed, op),
-            None => self.machine.read(op),
+            None => self.run_read(|machine| machine.read(op)),
         }
     }
 

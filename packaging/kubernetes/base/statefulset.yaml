@@ -53,8 +53,8 @@ spec:
             - --state-dir
             - /var/lib/electrode/state
             - --require-client-key
+            # `[::]` takes IPv4 and IPv6.
             - --resp
-            # IPv4 and IPv6.
             - "[::]:6379"
             - --http
             - "[::]:9100"

@@ -6,7 +6,6 @@ It runs in network and PID namespaces of its own, so nothing outlives it.
 import json
 import os
 import random
-import re
 import secrets
 import shlex
 import shutil
@@ -194,9 +193,9 @@ def test_production(directory, binary, objects):
     load.check("production: all containers killed at once")
 
     pod = node.pods[0]
-    said = pod.execute("doctor")
-    for subject in ("durability", "read leases", "group key", "encryption", "memory limit", "Redis users"):
-        assert re.search(f"^ok +{subject} ", said, re.MULTILINE), said
+    for replica in json.loads(pod.execute("status", "--json"))["replicas"]:
+        assert (replica["durability"], replica["encryption"], replica["read_leases"]) == ("adaptive", "required", True)
+    assert pod.execute("config", "get", "memory-limit").split() == ["memory-limit", str(1536 << 20)]
     pod.execute("export", "--output", "/tmp/dump.rdb")
     pod.execute("import", "--check", "/tmp/dump.rdb")
     assert "WARN /run/electrode" not in pod.log.read_text()

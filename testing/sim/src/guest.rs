@@ -11,7 +11,7 @@ use std::rc::Rc;
 use electrode_vr::Context;
 
 use crate::nic::Programs;
-use crate::plan::{Acceleration, Plan};
+use crate::plan::{Acceleration, MS, Plan};
 use crate::random::Random;
 use crate::run::{Failure, Report, run};
 
@@ -43,6 +43,13 @@ pub fn run_guest(seed: u64, requests: u64, guest: Rc<dyn Guest>) -> Result<Repor
             break plan;
         }
     };
-    let guest = Some(guest);
-    run(&Plan { guest, ..plan }, &Rc::new(Programs::none()))
+    let plan = Plan {
+        guest: Some(guest),
+        // Otherwise the clients would be done before the first crash.
+        think: plan.think.max(2000 * MS * plan.clients as u64 / requests),
+        pipeline: 1,
+        fault_gap: 30 * MS,
+        ..plan
+    };
+    run(&plan, &Rc::new(Programs::none()))
 }

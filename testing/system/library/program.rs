@@ -8,6 +8,7 @@ use electrode::{
     StateMachine,
 };
 use electrode_lab::ran_in_own_process;
+use nix::sys::signal::{Signal, raise};
 
 use super::harness::Group;
 
@@ -19,16 +20,17 @@ impl StateMachine for Numbers {
     type Snapshot = Vec<u8>;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        assert_ne!(op, b"panic", "as asked");
+        assert!(op != b"panic" && op != b"bad read", "as asked");
         self.0 = context.op.0;
         [context.op.0.to_le_bytes(), context.session.0.to_le_bytes()].concat()
     }
 
     fn is_read(&self, op: &[u8]) -> bool {
-        op.is_empty()
+        op.is_empty() || op == b"bad read"
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        assert_ne!(op, b"bad read", "as asked");
         op.is_empty().then(|| self.snapshot())
     }
 
@@ -166,4 +168,41 @@ fn a_state_machine_that_panics_ends_its_replica_and_the_program_hears_of_it() {
     assert!(error.outcome_unknown());
     let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| running.join()));
     assert!(ended.is_err());
+}
+
+#[test]
+fn a_read_that_panics_fails_alone() {
+    for has_leases in [false, true] {
+        let group = Group::new(1);
+        let spawn = |index| {
+            replica(&group, index)
+                .read_leases(has_leases)
+                .spawn()
+                .unwrap()
+        };
+        let (running, client) = ([0, 1, 2].map(spawn), client(&group));
+        let (op, _) = numbers(&client.request(*b"first").unwrap());
+        assert_eq!(client.read(*b"bad read"), Err(RequestError::NotRead));
+        assert_eq!(client.request(*b"bad read").unwrap(), b"");
+        assert_eq!(client.read([]).unwrap(), op.to_le_bytes());
+        running.into_iter().for_each(|it| it.stop().unwrap());
+    }
+}
+
+#[test]
+fn a_signal_that_reaches_an_earlier_thread_stops_the_replica_in_order() {
+    if ran_in_own_process() {
+        return;
+    }
+    let group = Group::new(0);
+    let run_until_signal = |work: &dyn Fn(Client)| {
+        std::thread::scope(|scope| {
+            let running = scope.spawn(|| replica(&group, 0).run());
+            work(client(&group));
+            raise(Signal::SIGTERM).unwrap();
+            running.join().unwrap().unwrap();
+        });
+    };
+    run_until_signal(&|client| drop(client.request(*b"first").unwrap()));
+    run_until_signal(&|client| assert_ne!(client.read([]).unwrap(), 0_u64.to_le_bytes()));
 }

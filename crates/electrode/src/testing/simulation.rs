@@ -1,5 +1,6 @@
 //! A user's state machine in the simulator: the settings, and the loop over seeds.
 
+mod clocks;
 mod failure;
 mod oracle;
 mod random;

@@ -1,9 +1,10 @@
 //! The user's state machine in the simulator: a correct one, and faulty ones.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::time::UNIX_EPOCH;
 
-use electrode::testing::{Failure, FailureKind, Random, Simulation};
+use electrode::testing::{Failure, FailureKind, Random, Report, Simulation};
 use electrode::typed::Application;
 use electrode::{Context, RestoreError, StateMachine};
 use serde::de::DeserializeOwned;
@@ -157,6 +158,44 @@ fn timers_are_advanced() {
         .run()
         .unwrap_err();
     assert_eq!(found.history.last().unwrap().1, "advance");
+}
+
+#[test]
+fn the_default_seeds_have_crashes_long_stretches_and_steps_of_the_wall_clock() {
+    const DAY: u64 = 86_400_000;
+    /// It has the clocks of its first op, and fails once the fault of this kind shows.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Planted<const KIND: u8>(Option<(u64, u64)>);
+    impl<const KIND: u8> Numbers for Planted<KIND> {
+        fn step(&mut self, context: &Context, _: u64) -> u64 {
+            let (time, elapsed) = *self.0.get_or_insert((context.time.0, context.elapsed));
+            let (time, elapsed) = (context.time.0 - time, context.elapsed - elapsed);
+            assert!(
+                ![
+                    elapsed > 30 * DAY,
+                    time > elapsed + DAY,
+                    elapsed > time + 60_000,
+                    false
+                ][usize::from(KIND)]
+            );
+            0
+        }
+    }
+    fn run<N: Numbers>(seeds: Range<u64>) -> Result<Report, Failure> {
+        Simulation::typed(Machine::<N>::default, |_, _| 0)
+            .seeds(seeds)
+            .run()
+    }
+    for found in [
+        run::<Planted<0>>(0..10),
+        run::<Planted<1>>(0..10),
+        run::<Planted<2>>(0..10),
+    ] {
+        assert_eq!(found.unwrap_err().kind, FailureKind::Panic);
+    }
+    let report = run::<Planted<3>>(0..3).unwrap();
+    println!("{report:?}");
+    assert!(report.crashes >= 2 * report.seeds, "{report:?}");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use electrode_sim::{Guest, Instance};
 
+use super::clocks::Clocks;
 use super::failure::shorten;
 use super::{Failure, FailureKind, Random};
 use crate::typed::encoding::UNSUPPORTED;
@@ -187,6 +188,7 @@ pub(super) struct Oracle<S: StateMachine> {
     random: RefCell<Random>,
     /// For the lengths of chunks.
     chunks: RefCell<Random>,
+    clocks: RefCell<Clocks>,
     steps: RefCell<Vec<Step<S>>>,
     restores: Cell<u64>,
     /// Once it is set, the user's code isn't called again.
@@ -225,6 +227,7 @@ impl<S: StateMachine> Oracle<S> {
             reference: RefCell::new(reference),
             random: RefCell::new(Random::new(seed)),
             chunks: RefCell::new(Random::new(!seed)),
+            clocks: RefCell::new(Clocks::new(seed.rotate_left(32) ^ 0xc10c)),
             steps: RefCell::new(vec![step]),
             restores: Cell::new(0),
             failure: OnceCell::new(),
@@ -302,8 +305,13 @@ impl<S: StateMachine> Oracle<S> {
         let old_level = upgrade.and_then(|upgrade| upgrade.level_at(self.last() + 1));
         let recorded = electrode_sim::caught(|| {
             let context = context.at_level(old_level.unwrap_or_else(|| reference.level()));
-            let timers = reference.elapsed_from_level().is_some() && reference.has_timers();
-            let op = match timers && random.one_in(4) {
+            let elapsed_from = reference.elapsed_from_level();
+            let (context, is_late) = self
+                .clocks
+                .borrow_mut()
+                .next(context, elapsed_from.is_some());
+            let timers = elapsed_from.is_some() && reference.has_timers();
+            let op = match timers && (is_late || random.one_in(4)) {
                 true => Op::advance(),
                 false => (self.subject.command)(random, reference),
             };
