@@ -55,7 +55,11 @@ fn every_command_reaches_its_goal_or_names_the_remedy() {
         let work = |operator: &mut Operator| (0..5).for_each(|_| operator.step());
         !holds(*seed, 1 + (seed % 3) as Shard, &mut counts, work)
     };
-    let failed: Vec<_> = (first..first + seeds).filter(fails).collect();
+    // In these a removal is killed before its last step, and shards form while a machine is replaced.
+    let rare = [1_000_111, 1_000_552, 1_000_575]
+        .into_iter()
+        .filter(|_| asked("FROM").is_none());
+    let failed: Vec<_> = (first..first + seeds).chain(rare).filter(fails).collect();
     println!("{seeds} seeds: {counts:?}");
     assert!(
         failed.is_empty(),

@@ -27,6 +27,9 @@ const MISTAKES: [&str; 4] = [
     "the configuration has no shard",
 ];
 
+/// The refusal after a shard has formed during a replacement.
+const OTHER_MACHINES: &str = "repeat the last `electrode member` command";
+
 /// What happens to a running command.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
@@ -70,6 +73,8 @@ pub(super) struct Operator {
     machines: Vec<usize>,
     /// The command that replaces a machine, and that machine, until the command has succeeded.
     replacement: Option<(String, usize)>,
+    /// The last such command that has succeeded.
+    replaced: Option<String>,
     /// When a fault was last present.
     disturbed: Duration,
     pub(super) counts: Counts,
@@ -88,6 +93,7 @@ impl Operator {
             random: with(|world| world.random.fork()),
             machines,
             replacement: None,
+            replaced: None,
             disturbed: Duration::ZERO,
             counts: Counts::new(),
         }
@@ -157,6 +163,7 @@ impl Operator {
                 if let Some((_, old)) = self.replacement.take_if(|it| it.0 == line) {
                     self.machines.retain(|it| *it != old);
                     self.count("replaced");
+                    self.replaced = Some(line);
                     if self.random.chance(500) {
                         with(|world| world.kill_machine(old));
                     }
@@ -173,7 +180,8 @@ impl Operator {
     /// In a calm cluster only a mistake, or a replacement that is half done, stops a command.
     fn judge(&self, error: &str, is_calm: bool) {
         let has = |phrases: &[&str]| phrases.iter().any(|it| error.contains(it));
-        let awaits_member = self.replacement.is_some() && has(&["`electrode member"]);
+        let awaits_member = self.replacement.is_some() && has(&["`electrode member"])
+            || self.replaced.is_some() && has(&[OTHER_MACHINES]);
         assert!(
             has(&MISTAKES) || !has(&["`shard` line"]),
             "the files have no such line: {error}"
@@ -300,7 +308,11 @@ impl Operator {
         }
         assert_eq!(self.replacement, None);
         let line = format!("cluster resize {}", with(|world| world.count()));
-        assert_eq!(run(0, &line), Ok(()));
+        if let Err(error) = run(0, &line) {
+            assert!(error.contains(OTHER_MACHINES), "{error}");
+            assert_eq!(run(0, self.replaced.as_ref().unwrap()), Ok(()));
+            assert_eq!(run(0, &line), Ok(()));
+        }
         let is_tidy = |world: &mut World| world.is_tidy(&self.machines).then_some(());
         assert!(
             wait_for(REST, is_tidy).is_some(),

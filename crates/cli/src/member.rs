@@ -127,6 +127,22 @@ pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, Resolv
 
 /// Does what the words say; returns what is printed.
 pub(crate) fn act(arguments: &Member) -> anyhow::Result<String> {
+    loop {
+        let mut covered = Vec::new();
+        let text = act_once(arguments, &mut covered)?;
+        // A shard that has formed meanwhile may have the old machine. A replacement can be repeated.
+        let file = Config::load(config_path(arguments.config.clone()))?;
+        let is_repeatable = arguments.words[0] == "replace" && shares_machines(&file);
+        if !is_repeatable
+            || (crate::cluster::covered(&file).iter()).all(|(name, _)| covered.contains(name))
+        {
+            return Ok(text);
+        }
+    }
+}
+
+/// `covered` gets the names of the groups.
+fn act_once(arguments: &Member, covered: &mut Vec<String>) -> anyhow::Result<String> {
     let words: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
     let wish = match words.as_slice() {
         ["list"] => Wish::List,
@@ -172,6 +188,7 @@ pub(crate) fn act(arguments: &Member) -> anyhow::Result<String> {
         if changes_shards {
             await_quorum(&addresses, patience).inspect_err(|_| eprint!("{name}"))?;
         }
+        covered.push(name.clone());
         groups.0.push((name, group, epoch));
         groups.1.push(offset);
     }

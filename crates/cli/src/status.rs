@@ -116,7 +116,9 @@ pub(crate) fn describe(
         )
     } else {
         let others = name.map(|it| cluster::render(it, &groups));
-        table::render(&answers, &health) + &others.unwrap_or_default()
+        table::render(&answers, &health)
+            + &others.unwrap_or_default()
+            + &cluster::note_removed(&listing, &answers).unwrap_or_default()
     };
     Ok((verdict, text))
 }

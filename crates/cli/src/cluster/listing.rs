@@ -158,6 +158,21 @@ impl Listing {
         self.idle.get(&shard).is_some_and(|idle| idle.is_unformed)
     }
 
+    /// Whether a shard that others still know ran on these machines, and is beyond their number. `whole` has its addresses.
+    pub(crate) fn has_removed(&self, whole: &Config, shard: Shard) -> bool {
+        let is_beyond = matches!(self.source, Source::Catalog(_)) && Some(shard) >= self.count();
+        let local = with_shards(&self.config, shard + 1)
+            .ok()
+            .filter(|_| is_beyond);
+        let both = local
+            .and_then(|it| it.of_shard(shard))
+            .zip(whole.of_shard(shard));
+        both.is_some_and(|(local, listed)| {
+            (local.replicas.iter())
+                .any(|replica| !replica.is_none() && listed.replicas.contains(replica))
+        })
+    }
+
     pub(crate) fn count(&self) -> Option<Shard> {
         shard_count(&self.config)
     }

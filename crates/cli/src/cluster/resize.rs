@@ -241,6 +241,7 @@ impl<'a> Resizing<'a> {
         }
         self.await_joined(&goal, &starting)
             .map_err(|error| self.undo(&staying, (count, &starting), error))?;
+        self.check_members(&goal)?;
         let mut text = String::new();
         if moves_slots {
             if count < present {
@@ -301,6 +302,25 @@ impl<'a> Resizing<'a> {
             if starting.contains(&shard) {
                 report(&format!("shard {shard} has joined"));
             }
+        }
+        Ok(())
+    }
+
+    /// A shard that has formed during a change of members may have the earlier ones. It gets no first slots then.
+    fn check_members(&self, goal: &Goal) -> Result<()> {
+        let machines = |answers: &[Answer]| {
+            let members = listing::members(answers).into_iter();
+            BTreeSet::from_iter(members.map(|(_, address)| address.ip()))
+        };
+        let wanted = machines(&self.status(0));
+        for &shard in goal.filled.iter().flatten() {
+            let answers = self.status(shard);
+            ensure!(
+                latest(&answers).is_none_or(|it| it.slots > 0) || machines(&answers) == wanted,
+                Failure::Refused(format!(
+                    "shard {shard} runs on other machines than shard 0: repeat the last `electrode member` command, and then this one"
+                ))
+            );
         }
         Ok(())
     }

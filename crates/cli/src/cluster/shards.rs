@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use electrode::{Config, RequestError};
-use electrode_config::with_shards;
 use electrode_redis_server::cluster::Fetched;
 use electrode_store::batch::Commands;
 use electrode_store::cluster::{Op, Reply, Shard, Survey};
 
-use super::listing::{Listing, Source, idle_remedy};
+use super::listing::{Listing, idle_remedy};
 use super::{all_of, shard_list, shares_machines};
 use crate::admin_request::{self, Failure, Group};
 use crate::environment::Client;
@@ -33,18 +32,6 @@ pub(super) struct Shards {
     pub(super) removed: Vec<Shard>,
 }
 
-/// Whether a shard of the cluster runs on the machines of a line `shards`.
-fn is_local(listing: &Listing, whole: &Config, shard: Shard) -> bool {
-    let local = with_shards(&listing.config, shard + 1).ok();
-    let both = local
-        .and_then(|it| it.of_shard(shard))
-        .zip(whole.of_shard(shard));
-    both.is_some_and(|(local, listed)| {
-        (local.replicas.iter())
-            .any(|replica| !replica.is_none() && listed.replicas.contains(replica))
-    })
-}
-
 impl Shards {
     pub(super) fn connect(options: &Group<'_>) -> Result<Shards> {
         Shards::of(&Listing::of(&options.load()?), options)
@@ -52,10 +39,7 @@ impl Shards {
 
     pub(super) fn of(listing: &Listing, options: &Group<'_>) -> Result<Shards> {
         let (config, _) = shard_list(listing, options.key()?.as_ref())?.list();
-        let count = (listing.count()).filter(|_| matches!(listing.source, Source::Catalog(_)));
-        let is_removed = |shard: &Shard| {
-            count.is_some_and(|count| *shard >= count) && is_local(listing, &config, *shard)
-        };
+        let is_removed = |shard: &Shard| listing.has_removed(&config, *shard);
         let shards = Shards {
             name: config.cluster.iter().map(|it| &*it.name).collect(),
             timeout: options.timeout,

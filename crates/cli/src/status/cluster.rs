@@ -81,13 +81,28 @@ pub(super) fn verdict(config: &Config, groups: &[Group]) -> Verdict {
         .unwrap_or(Verdict::Healthy)
 }
 
-/// Asks the other groups at once. `own` are the answers of the configuration's group.
-pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<Group> {
+fn with_unlisted(listing: &Listing, own: &[Answer]) -> Config {
     let mut config = listing.config.clone();
     let reports = own
         .iter()
         .filter_map(|it| it.report.as_ref().ok()?.cluster.as_ref());
     (reports.flat_map(|it| &it.unlisted)).for_each(|line| config.add_shards(line));
+    config
+}
+
+/// A line about the shards that an interrupted command has removed, if the others still know some.
+pub(super) fn note_removed(listing: &Listing, own: &[Answer]) -> Option<String> {
+    let (config, count) = (with_unlisted(listing, own), listing.count()?);
+    let mut shards = config.cluster.as_ref()?.shards.keys();
+    let shard = shards.find(|it| listing.has_removed(&config, **it))?;
+    Some(format!(
+        "shard {shard} was removed, and the others still ask for it: `electrode cluster remove {count}` ends that\n"
+    ))
+}
+
+/// Asks the other groups at once. `own` are the answers of the configuration's group.
+pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<Group> {
+    let config = with_unlisted(listing, own);
     let ask = |shard: u16| {
         let other = config.of_shard(shard).expect("it is listed");
         let addresses = crate::member::known_addresses(&other).map_err(anyhow::Error::from);
@@ -96,8 +111,10 @@ pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<G
     let Some(cluster) = &config.cluster else {
         return Vec::new();
     };
-    concurrently(cluster.shards.keys().copied(), |shard| {
-        match (shard != cluster.own).then(|| ask(shard)) {
+    let shards = cluster.shards.keys().copied();
+    concurrently(
+        shards.filter(|it| !listing.has_removed(&config, *it)),
+        |shard| match (shard != cluster.own).then(|| ask(shard)) {
             None => Group::of(shard, own),
             Some(Ok(answers)) => Group {
                 is_unformed: listing.is_unformed(shard),
@@ -112,8 +129,8 @@ pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<G
                 summary: format!("{error:#}"),
                 report: None,
             },
-        }
-    })
+        },
+    )
 }
 
 pub(super) fn render(name: &str, groups: &[Group]) -> String {

@@ -17,7 +17,7 @@ const UNDURABLE: u64 = 64;
 
 /// Old entries are kept up to this part of the state's bytes, or of `Limits::checkpoint_bytes` if that is
 /// more. A peer that lacks more is served about as well by a checkpoint.
-const OLD_OF_STATE: u64 = 32;
+const OLD_OF_STATE: u64 = 128;
 const OLD_OF_LIMIT: usize = 64;
 
 /// An entry is old after at most so many nanoseconds, however long the timeouts are. It may keep a page of the allocator.
@@ -237,7 +237,7 @@ mod tests {
         };
         let mut retention = Retention::default();
         assert_eq!(retention.old_bytes(&limits), 100);
-        retention.state_bytes = 32_000;
+        retention.state_bytes = 128_000;
         assert_eq!(retention.old_bytes(&limits), 1000);
     }
 }
