@@ -95,9 +95,12 @@ in
   package = electrode;
   bpf-objects = self.packages.${pkgs.stdenv.hostPlatform.system}.bpf-objects;
 
-  clippy = cargo "clippy" [
-    pkgs.clippy
-  ] "cargo clippy --offline --workspace --all-targets --features bpf-asm/cli,electrode/testing -- -D warnings";
+  clippy =
+    cargo "clippy"
+      [
+        pkgs.clippy
+      ]
+      "cargo clippy --offline --workspace --all-targets --features bpf-asm/cli,electrode/testing -- -D warnings";
 
   rustfmt = cargo "rustfmt" [ pkgs.rustfmt ] "cargo fmt --all --check";
 

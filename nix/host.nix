@@ -28,6 +28,8 @@ in
   # The newest kernel with long support on which the VM scenarios run.
   boot.kernelPackages = lib.mkDefault (pkgs.linuxPackages_6_12 or pkgs.linuxPackages);
   boot.kernelParams = [ "console=tty0" ] ++ serial;
+  # The disk images' EFI partition has room for the kernels of about four generations.
+  boot.loader.systemd-boot.configurationLimit = lib.mkDefault 3;
   # The drivers of NixOS's installer: virtio, NVMe, SATA, SCSI, USB, VMware and Hyper-V.
   hardware.enableAllHardware = true;
   # systemd reads a hypervisor's credentials through these, before it starts any unit.

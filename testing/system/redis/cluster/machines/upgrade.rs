@@ -184,3 +184,30 @@ fn a_cluster_with_an_unformed_shard_upgrades_and_forms_it() {
     machines.run("cluster add 1", "8192 of 8192 slots have moved");
     machines.count(1, 5);
 }
+
+#[test]
+fn a_cluster_with_a_leftover_shard_upgrades_and_retires_it() {
+    let Some(previous) = release("previous") else {
+        return;
+    };
+    let mut machines = Machines::with(&["--durability=adaptive", SMALL_LIMIT]);
+    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = previous.clone());
+    machines.configure(THREE, 2);
+    (0..3).for_each(|machine| machines.start(machine));
+    machines.run("cluster check", "one owner");
+    machines.count(0, 1);
+    machines.stop(2);
+    machines.run("cluster remove 1", "has 1 shards");
+    machines.start(2);
+    machines.run("wait-normal --all", "");
+    wait_until("the leftover", || machines.reports(1).len() == 1);
+
+    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = crate::ELECTRODE.into());
+    for machine in 0..3 {
+        machines.restart(machine);
+        machines.count(0, 2 + machine as u8);
+    }
+    wait_until("its end", || machines.reports(1).is_empty());
+    machines.run("cluster add 1", "8192 of 8192 slots have moved");
+    machines.count(1, 5);
+}
