@@ -47,6 +47,7 @@ def restore() -> None:
     blocks = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     (block,) = [block for block in blocks if "--replace" in block]
     machine.succeed("systemctl stop electrode", f"SOURCE=latest.backup bash -c {shlex.quote(block)} 2>&1", timeout=60)
+    machine.succeed("rm -r latest.backup")
 
 
 for unit in ("the package's unit", "the NixOS module's unit"):

@@ -285,10 +285,11 @@ impl Storage for Linux {
         self.outvoted.is_saved()
     }
 
-    fn disk_hangs(&mut self, now: Time) -> bool {
+    fn disk_hangs(&mut self, _: Time) -> bool {
+        // The driver's time may be from before a slow op, which isn't the disk's fault.
         self.journal
             .as_mut()
-            .is_some_and(|journal| journal.hangs(now) || self.state.has_trouble())
+            .is_some_and(|journal| journal.hangs(clock::now()) || self.state.has_trouble())
     }
 
     fn wants_rewrite(&self) -> bool {
