@@ -7,7 +7,7 @@ groups:
       - record: shard:electrode_voters:max
         expr: |
           max by (cluster_name, shard) (electrode_voters)
-          or max by (cluster_name, shard) (last_over_time(electrode_voters[1d]) and on (instance) up{job="electrode"} == 0)
+          or max by (cluster_name, shard) (last_over_time(electrode_voters{shard!=""}[1d]) and on (instance) up{job="electrode"} == 0)
 
       # The shards of a line `shards` share their machine's memory and disk. Its shard 0 gets their sums.
       - record: instance:electrode_voters:machine

@@ -399,6 +399,8 @@ user gone off nopass ~* +@all
             ("user a -flushal", 1, "no command `flushal`"),
             ("user a (~a +get)", 1, "selectors"),
             ("user a +@nonsense", 1, "@nonsense"),
+            ("user a -config.set", 1, "no command `config.set`"),
+            ("user a -flushall.", 1, "no command `flushall.`"),
             ("user a db=0,1", 1, "databases"),
             ("user a resetdbs", 1, "databases"),
             ("user a #12", 1, "SHA-256"),

@@ -213,10 +213,16 @@ fn a_chain_may_have_any_order_and_no_revoked_client_connects() {
     ] {
         certificates.make(name, Some(issuer));
     }
-    // No block ends with a newline.
+    certificates.make("other", None);
+    certificates.make("foreign", Some("other"));
+    // No block of the server's ends with a newline. One authority is commented out, and a client has the other's serial number.
     certificates.sh(
         r#"printf %s "$(openssl x509 -in authority)" "$(cat leaf.key)" "$(openssl x509 -in middle)" "$(openssl x509 -in leaf)" > server
-        openssl x509 -in middle >> c; openssl x509 -in authority > trusted"#,
+        openssl x509 -in middle >> c; openssl x509 -in authority > trusted
+        openssl x509 -in other | sed 's/^-----BEGIN/#&/' >> trusted
+        serial=0x$(openssl x509 -in authority -noout -serial | cut -d= -f2)
+        openssl req -new -key a.key -subj /CN=a -addext subjectAltName=DNS:a | openssl x509 -req -CA authority -CAkey authority -set_serial $serial -copy_extensions copy > a
+        cat a.key >> a"#,
     );
     let (server, trusted) = (certificates.path("server"), certificates.path("trusted"));
     let group = Group::start_with(&[
@@ -238,10 +244,12 @@ fn a_chain_may_have_any_order_and_no_revoked_client_connects() {
         fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
         assert!(!connects(client), "{client}");
     }
-    assert_eq!(
-        ["a", "b", "c", "kept"].map(connects),
-        [false, false, false, true]
-    );
+    assert!(connects("kept") && !["a", "b", "c", "foreign"].into_iter().any(connects));
+    certificates.sh("openssl x509 -in middle > trusted");
+    assert!(connects("leaf"));
+    let list = certificates.revoke("middle", "authority", true);
+    fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
+    assert!(!connects("leaf"));
 }
 
 #[test]

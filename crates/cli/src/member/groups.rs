@@ -58,14 +58,16 @@ impl Groups {
         })
     }
 
-    /// Whether no group has this index any more, and all have a voter at this address.
+    /// Whether all groups have a voter at this address, and no longer this index. One must have had it lately, or it may be mistyped.
     pub(super) fn is_replaced(&self, index: ReplicaId, first: SocketAddr) -> Result<bool> {
+        let was_member = (self.0.iter()).any(|(.., epoch)| epoch.member(index).is_some());
         let mut groups = self.0.iter().zip(self.addresses(first)?);
-        Ok(groups.all(|((.., epoch), address)| {
-            let new = member_at(epoch, &address);
-            epoch.current_member(index).is_none()
-                && new.is_some_and(|it| it.standing == Standing::Voter)
-        }))
+        Ok(was_member
+            && groups.all(|((.., epoch), address)| {
+                let new = member_at(epoch, &address);
+                epoch.current_member(index).is_none()
+                    && new.is_some_and(|it| it.standing == Standing::Voter)
+            }))
     }
 
     /// Waits until the machine at this address serves in all groups, under an index that another machine had.

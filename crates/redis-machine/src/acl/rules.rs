@@ -169,7 +169,10 @@ fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
     };
     let command = table::find(name.as_bytes());
     // The commands of modules have names such as `json.get`.
-    if command.is_none() && !among(ABSENT, name) && !name.contains('.') {
+    let is_of_module = name.split_once('.').is_some_and(|(module, rest)| {
+        !module.is_empty() && !rest.is_empty() && table::find(module.as_bytes()).is_none()
+    });
+    if command.is_none() && !among(ABSENT, name) && !is_of_module {
         return Err(format!("Redis 8.8 and Valkey 9.1 have no command `{name}`"));
     }
     // Release 0.2.0 lacks these, and so accepts any subcommand of theirs in a users file.

@@ -68,7 +68,13 @@ impl Certificate<'_> {
 /// The issuers and serial numbers of revoked certificates. They come from the file of trusted authorities, so their lists
 /// need no signature. rustls would refuse a list of version 1, and read only the first list of each issuer.
 #[derive(Debug, Default)]
-pub(super) struct Revoked(BTreeSet<(Vec<u8>, Vec<u8>)>);
+pub(super) struct Revoked {
+    listed: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    /// The trusted certificates that have signed themselves. One that a root has signed may have the root's own number.
+    pub(super) roots: Vec<Vec<u8>>,
+    /// Whether no authority is left.
+    pub(super) has_all: bool,
+}
 
 impl Revoked {
     /// `None`: the list is damaged.
@@ -83,7 +89,7 @@ impl Revoked {
             let (tag, mut entries) = take(&mut signed)?;
             while tag == SEQUENCE && !entries.is_empty() {
                 let serial = take(&mut take(&mut entries)?.1)?.1;
-                self.0.insert((issuer.to_vec(), serial.to_vec()));
+                self.listed.insert((issuer.to_vec(), serial.to_vec()));
             }
         }
         Some(())
@@ -91,8 +97,9 @@ impl Revoked {
 
     pub(super) fn has(&self, certificate: &[u8]) -> bool {
         let is_listed =
-            |it: Certificate<'_>| self.0.contains(&(it.issuer.into(), it.serial.into()));
-        !self.0.is_empty() && Certificate::parse(certificate).is_none_or(is_listed)
+            |it: Certificate<'_>| self.listed.contains(&(it.issuer.into(), it.serial.into()));
+        let is_exempt = self.listed.is_empty() || self.roots.iter().any(|it| it == certificate);
+        self.has_all || !is_exempt && Certificate::parse(certificate).is_none_or(is_listed)
     }
 }
 

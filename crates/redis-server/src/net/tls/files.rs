@@ -25,7 +25,7 @@ impl Pem<'_> {
         let bytes = bytes.map_err(|error| TlsError::Read(file.to_owned(), error))?;
         // `cat` joins the lines of files without a last newline, and a certificate that was copied out of YAML is indented.
         let text = String::from_utf8_lossy(&text::normalize(&bytes))
-            .replace("-----BEGIN ", "\n-----BEGIN ");
+            .replace("----------BEGIN ", "-----\n-----BEGIN ");
         let text = Vec::from_iter(text.lines().map(str::trim)).join("\n");
         Ok(Pem { file, text })
     }
@@ -135,8 +135,26 @@ impl Authorities {
             let added = revoked.add(&list);
             added.ok_or_else(|| pem.refused("a revocation list is damaged: copy it again"))?;
         }
+        // DER's tags for a number and an identifier.
+        if pem.text.contains('\x02') && pem.text.contains('\x06') {
+            return Err(pem.refused("it has binary data. Convert a revocation list by `openssl crl -inform DER`, and append that text"));
+        }
         let (mut certificates, mut roots) = (pem.certificates()?, RootCertStore::empty());
-        certificates.retain(|certificate| !revoked.has(certificate));
+        let is_root = |it: &&CertificateDer<'_>| has_issued(it, it);
+        revoked.roots = certificates
+            .iter()
+            .filter(is_root)
+            .map(|it| it.to_vec())
+            .collect();
+        revoked.has_all = certificates.iter().all(|it| revoked.has(it));
+        if revoked.has_all {
+            tracing::error!(
+                "every authority in {} is revoked, so nobody can connect",
+                file.display()
+            );
+        } else {
+            certificates.retain(|certificate| !revoked.has(certificate));
+        }
         for certificate in &certificates {
             (roots.add(certificate.clone())).map_err(|error| pem.refused(error))?;
         }

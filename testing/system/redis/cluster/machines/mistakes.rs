@@ -128,6 +128,8 @@ fn a_machine_with_the_old_index_replaces_one_that_is_stopped() {
             words,
         );
     }
+    let mistyped = ["member", "replace", "7", &format!("{old}:17000")];
+    expect(&machines.lab, &mistyped, 2, "no member");
     machines.start_new(3, [Some(0), Some(1), Some(3), None], 1);
     machines.lab.wait_logged(3, "shard 1");
     let mut replace = Background::start(
