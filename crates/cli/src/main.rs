@@ -31,7 +31,7 @@ mod restore;
 mod settings;
 mod signals;
 #[cfg(test)]
-#[path = "../../../testing/operator/mod.rs"]
+#[path = "../../../testing/operator/simulator.rs"]
 mod simulator;
 mod status;
 mod supervised;
