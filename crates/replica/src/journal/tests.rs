@@ -349,8 +349,9 @@ fn a_disk_hangs_when_something_waits_and_nothing_is_answered() {
     let at = |ms: u64| Time(1_000_000_000 + ms * 1_000_000);
     let mut waits = Waits::default();
     assert!(!waits.hangs(0, at(0)), "nothing waits");
-    assert!(!waits.hangs(0, at(9_000)), "still nothing");
+    assert!(!waits.hangs(0, at(5_000)), "still nothing");
     waits.given = 3;
+    assert!(!waits.hangs(0, at(9_000)), "a slow op has taken that time");
     assert!(!waits.hangs(0, at(9_499)));
     assert!(waits.hangs(0, at(9_500)));
     assert!(!waits.hangs(1, at(9_600)), "slow, but it answers");
