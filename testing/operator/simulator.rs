@@ -55,8 +55,8 @@ fn every_command_reaches_its_goal_or_names_the_remedy() {
         let work = |operator: &mut Operator| (0..5).for_each(|_| operator.step());
         !holds(*seed, 1 + (seed % 3) as Shard, &mut counts, work)
     };
-    // In these a removal is killed before its last step, and shards form while a machine is replaced.
-    let rare = [1_000_111, 1_000_552, 1_000_575]
+    // In these a removal is killed before its last step, shards form while a machine is replaced, and a move ends between two surveys.
+    let rare = [1_000_111, 1_000_552, 1_000_575, 2_000_591]
         .into_iter()
         .filter(|_| asked("FROM").is_none());
     let failed: Vec<_> = (first..first + seeds).chain(rare).filter(fails).collect();

@@ -72,7 +72,7 @@ def call(stream, line):
 
 
 def apply_all(directory):
-    """The objects of the base, of the base grown to five, of that with each overlay, of the cluster, and for production."""
+    """The objects of the base, of the base grown to five, of that with each overlay, of the cluster and production."""
     server = ApiServer(directory)
     server.kubectl("create", "namespace", "electrode")
     server.kubectl("label", "namespace", "electrode", "pod-security.kubernetes.io/enforce=restricted")

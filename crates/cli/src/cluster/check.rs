@@ -27,13 +27,15 @@ impl State {
     pub(super) fn settled(shards: &Shards) -> Result<(State, Vec<String>)> {
         let until = Instant::now() + shards.timeout;
         loop {
+            // A round in which this command was paused may have outlasted the time, and proves nothing.
+            let is_last = Instant::now() >= until;
             let surveys = shards
                 .numbers()
                 .map(|shard| Ok((shard, shards.survey(shard)?)));
             let state = State(surveys.collect::<Result<_>>()?);
             let problems = state.problems(&shards.name);
             let has_lost = state.members().any(|(_, cluster)| cluster.loss().is_some());
-            if problems.is_empty() || has_lost || Instant::now() >= until {
+            if problems.is_empty() || has_lost || is_last {
                 return Ok((state, problems));
             }
             sleep(RETRY);

@@ -9,7 +9,7 @@ use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
 };
 
-use crate::{ALONE, taken};
+use crate::{alone, taken};
 
 /// It leaves 4 MiB for the data.
 const LIMIT: u64 = 24 << 20;
@@ -223,7 +223,7 @@ fn run(seed: u64) {
 
 #[test]
 fn the_first_refusal_comes_when_the_data_really_fill_their_share() {
-    let _alone = ALONE.lock();
+    let _alone = alone();
     let share = settings::footprint_within(1 << 30) * AT_REFUSAL.start() / 100;
     assert!(share >= (1 << 30) / 10 * 8);
     (0..electrode_testkit::long_cases(40)).for_each(run);
@@ -231,7 +231,7 @@ fn the_first_refusal_comes_when_the_data_really_fill_their_share() {
 
 #[test]
 fn deleting_data_that_the_estimate_overrates_frees_only_their_real_room() {
-    let _alone = ALONE.lock();
+    let _alone = alone();
     let shape = |length| Shape {
         name: 0,
         kind: KINDS[0],

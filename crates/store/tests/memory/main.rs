@@ -53,8 +53,15 @@ fn taken() -> usize {
     USED.load(Relaxed) + ROUNDING.load(Relaxed)
 }
 
-/// The tests share those counters.
-static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+/// The tests share those counters, also with the thread that frees an earlier test's data.
+fn alone() -> impl Sized {
+    static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let guard = ALONE.lock();
+    while electrode_store::lazy_free::pending() > 0 {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+    guard
+}
 
 fn take(bytes: usize) -> bool {
     ROUNDING.fetch_add(rounding(bytes), Relaxed);
@@ -183,7 +190,7 @@ fn check(kv: &Kv, words: &[String]) {
 
 #[test]
 fn no_command_takes_much_more_memory_than_it_returns_and_stores() {
-    let _alone = ALONE.lock();
+    let _alone = alone();
     let (mut kv, mut random) = (store(), Random(SplitMix64(1)));
     let mut workload = Workload::new(0, 0);
     for shape in all_shapes() {
@@ -225,7 +232,7 @@ fn no_command_takes_much_more_memory_than_it_returns_and_stores() {
 #[test]
 fn no_read_leaves_a_copy_of_a_string_in_chunks() {
     const BYTES: usize = 200_000;
-    let (_alone, mut kv) = (ALONE.lock(), Kv::default());
+    let (_alone, mut kv) = (alone(), Kv::default());
     execute(&mut kv, &words(&format!("setrange s1 {BYTES} x")));
     execute(&mut kv, &words("rpush l 1 1"));
     let (key, prefix, expected, used) = (b"s1", b"s", None, USED.load(Relaxed));
@@ -263,7 +270,7 @@ fn no_read_leaves_a_copy_of_a_string_in_chunks() {
 #[test]
 fn a_string_in_chunks_takes_little_more_than_its_bytes_with_their_size_classes() {
     const BYTES: usize = 4 << 20;
-    let _alone = ALONE.lock();
+    let _alone = alone();
     let mut kv = Kv::default();
     let before = taken();
     // One string is split into chunks, and the other grows by them.
