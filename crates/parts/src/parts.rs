@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use electrode_vr::Time;
+use electrode_vr::{ClientId, Time};
 use electrode_wire::header::{FLAG_AGAIN, FLAG_CLIENT};
 use electrode_wire::part::{
     Missing, Part, PartPacket, decode_part, encode_missing, encode_part, flags_of, is_part,
@@ -189,8 +189,10 @@ impl Parts {
         if length > SMALL
             && let Ok((header, _)) = Header::ref_from_prefix(message)
         {
-            // No two status replies are the same, so a path that drops them would never be suspected.
-            if header.kind == electrode_wire::Kind::StatusReply as u8 {
+            // No two status replies are the same, so a path that drops them would never be suspected. The same can hold for
+            // an admin request and its reply, whose token follows from the key and the request's bytes.
+            let is_admin = header.client.get() == ClientId::GROUP.0;
+            if header.kind == electrode_wire::Kind::StatusReply as u8 || is_admin {
                 return false;
             }
             if self.paths.said_again(to, header) {

@@ -287,6 +287,30 @@ fn a_path_that_swallows_full_packets_carries_the_message_in_short_ones() {
 }
 
 #[test]
+fn an_admin_message_never_relies_on_a_full_packet() {
+    let mut pair = Pair::new();
+    for (client, fits) in [(ClientId(1), true), (ClientId::GROUP, false)] {
+        let (token, request) = (electrode_vr::Token(1), RequestNumber(1));
+        let envelope = Envelope {
+            group: GroupId(5),
+            epoch: 0,
+            sender: CLIENT,
+            flags: FLAG_CLIENT,
+        };
+        let (question, mut message) = (
+            Question {
+                client,
+                token,
+                request,
+            },
+            Vec::new(),
+        );
+        electrode_wire::encode_request(&envelope, question, Cookie(0), &[7; 1280], &mut message);
+        assert_eq!(pair.sender.fits(pair.now, address(1), &message), fits);
+    }
+}
+
+#[test]
 fn only_who_was_sent_a_message_is_told_what_is_missing_each_time_once_and_not_without_end() {
     let mut parts = Parts::new(0, KEY, [1, 2]);
     let message = prepare(20_000, 8);
