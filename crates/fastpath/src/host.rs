@@ -427,7 +427,7 @@ impl<M: Memory> Host<M> {
 
     /// From now on this replica signs with `own`, and the others with that or with `other`.
     ///
-    /// A program may read half of a key. Then it refuses the packet, as if that had been lost.
+    /// A program may read half of a key. Then the packet or its answer is refused, as if it had been lost.
     pub fn set_keys(&mut self, own: [u8; 16], other: Option<[u8; 16]>) {
         (self.identity.key, self.identity.other_key) = (own, other);
         self.rewrite();

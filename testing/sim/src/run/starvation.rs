@@ -110,8 +110,13 @@ fn stands_still(world: &mut World, nodes: &[usize], time: u64) -> Result<(), Vio
 }
 
 fn is_replaced(world: &mut World, leader: usize, patience: u64) -> Result<(), Violation> {
-    let (end, before) = (world.now + patience, view(world));
+    let (mut end, before) = (world.now + patience, view(world));
+    let mut has_reigned = world.reigned();
     while world.leader().is_none_or(|now| now == leader) {
+        // It may reach a view of its own while the others wait for its lease. It is then cut off, which is a new fault.
+        if !has_reigned && world.reigned() {
+            (has_reigned, end) = (true, world.now + patience);
+        }
         // Another one may have led between two looks, until a view change that had waited for a lease.
         let is_others = |view: &View| {
             let members = world.process(leader).map(|it| it.core().members());

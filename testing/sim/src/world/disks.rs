@@ -312,11 +312,12 @@ impl World {
                 .disk()
                 .lose_power(|below| self.later_faults.index(below));
         }
+        // A promise that was being made has only one good copy until the next start, since the other one may be
+        // torn. So no copy is damaged then.
+        self.machines[node].disk.promise_damaged |= making;
         if !self.calm && self.later_faults.chance(self.plan.promise_faults) {
-            // While a promise is being made it has only one good copy, since the other one may be
-            // torn. So no copy is damaged then.
             let disk = &mut self.machines[node].disk;
-            if !making && disk.damage_promise(&mut self.later_faults) {
+            if disk.damage_promise(&mut self.later_faults) {
                 self.fault(Some(node), || "a copy of its promise is damaged".to_owned());
             }
         }

@@ -29,6 +29,16 @@ impl World {
         })
     }
 
+    /// The first word of each of them with the second word of each.
+    pub(super) fn torn_keys(&self) -> impl Iterator<Item = Key> {
+        self.keys().flat_map(|first| {
+            self.keys().map(move |mut key| {
+                key.0[..8].copy_from_slice(&first.0[..8]);
+                key
+            })
+        })
+    }
+
     fn secrets(&self) -> impl Iterator<Item = Key> {
         let latest = self.keys_changed / self.plan.replicas / 3 + 1;
         (0..=latest).rev().map(|round| self.key_of(round))

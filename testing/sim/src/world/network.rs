@@ -465,7 +465,15 @@ impl World {
             // A program that stood still in the middle of its work signs with a key from before.
             let keys = self.keys().chain([Key::UNKEYED]);
             let mut read = keys.map(|key| decode(datagram.payload, &key));
-            let (envelope, packet) = read.find_map(Result::ok)?;
+            let (envelope, packet) = read.find_map(Result::ok).or_else(|| {
+                // `alive` may verify by the other key and sign with half of its own. The receiver drops that.
+                let read = self
+                    .torn_keys()
+                    .find_map(|key| decode(datagram.payload, &key).ok());
+                read.filter(|(_, it)| {
+                    matches!(it, Packet::Message(electrode_vr::Message::AliveOk(_)))
+                })
+            })?;
             let right = datagram.source == own && usize::from(envelope.sender) == node;
             right.then_some(packet)
         });
