@@ -51,6 +51,7 @@ let
   lib = standIn.lib // {
     inherit mapAttrs;
     mkDefault = value: value;
+    mkForce = value: value;
     mkAfter = map (item: {
       after = item;
     });
@@ -221,6 +222,9 @@ let
     "the images have drivers for virtio and other disks" = everyImage (
       image: image.hardware.enableAllHardware
     );
+    "only the virtual machine's image lacks linux-firmware" =
+      !self.nixosConfigurations.replica-vm-x86_64.config.hardware.enableRedistributableFirmware
+      && !(disk.hardware ? enableRedistributableFirmware);
     "the images take SSH keys from cloud-init and from credentials" = everyImage (
       image:
       image.services.cloud-init.enable

@@ -26,17 +26,24 @@ let
     };
 
   host =
-    system:
+    system: modules:
     lib.nixosSystem {
-      modules = [
+      modules = modules ++ [
         (import ./host.nix self)
         ./disk.nix
         registration
         { nixpkgs.hostPlatform = system; }
       ];
     };
+
+  # The installer's drivers bring all of linux-firmware, which no virtual device needs.
+  virtual = {
+    hardware.enableRedistributableFirmware = lib.mkForce false;
+  };
 in
 {
-  replica-x86_64 = host "x86_64-linux";
-  replica-aarch64 = host "aarch64-linux";
+  replica-x86_64 = host "x86_64-linux" [ ];
+  replica-aarch64 = host "aarch64-linux" [ ];
+  replica-vm-x86_64 = host "x86_64-linux" [ virtual ];
+  replica-vm-aarch64 = host "aarch64-linux" [ virtual ];
 }

@@ -11,10 +11,10 @@ let
   ];
 
   disk =
-    system: format:
+    system: format: name:
     nixpkgs.legacyPackages.${system}.callPackage ./disk-image.nix {
       inherit format;
-      machine = self.nixosConfigurations."replica-${lib.removeSuffix "-linux" system}".config;
+      machine = self.nixosConfigurations."${name}-${lib.removeSuffix "-linux" system}".config;
     };
 
   iso =
@@ -32,7 +32,7 @@ let
     }).config.system.build.isoImage;
 in
 lib.genAttrs systems (system: {
-  qcow2 = disk system "qcow2";
-  raw = disk system "raw";
+  qcow2 = disk system "qcow2" "replica-vm";
+  raw = disk system "raw" "replica";
   iso = iso system;
 })
