@@ -48,6 +48,10 @@ pub(crate) enum Part {
     Ballast,
     /// Only in `shards`: the lines `cluster` and `shards 2`.
     Shards,
+    /// Only in `one-address`: HAProxy in front of the Redis ports.
+    Balancer,
+    /// It gives each connection to the next replica. Otherwise a client stays with one.
+    RoundRobin,
 }
 
 thread_local! {
@@ -61,6 +65,7 @@ pub(crate) fn has(part: Part) -> bool {
         Part::SmallLimit => matches!(setup, Setup::Full | Setup::FullVolatile),
         Part::Ballast => has(Part::SmallLimit),
         Part::Shards => setup == Setup::Shards,
+        Part::Balancer | Part::RoundRobin => setup == Setup::OneAddress,
         _ => setup != Setup::Trial,
     };
     is_included && !LEFT_OUT.with_borrow(|parts| parts.contains(&part))

@@ -90,7 +90,12 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
                 ..Schedule::of(&suites, &|_| true)
             };
             with_checks(everything, tiers::needs_sandbox, "--all", &mut report)?;
-            for setup in [Setup::Full, Setup::FullVolatile, Setup::Shards] {
+            for setup in [
+                Setup::Full,
+                Setup::FullVolatile,
+                Setup::Shards,
+                Setup::OneAddress,
+            ] {
                 let suites = &suites.map(|suite| suite.under(setup))?;
                 run(
                     Schedule {

@@ -21,15 +21,18 @@ pub enum Setup {
     FullVolatile,
     /// Production with `shards 2`.
     Shards,
+    /// Production behind one address of HAProxy.
+    OneAddress,
     /// The command's defaults.
     Trial,
 }
 
-const NAMES: [(Setup, &str); 5] = [
+const NAMES: [(Setup, &str); 6] = [
     (Setup::Production, "production"),
     (Setup::Full, "full"),
     (Setup::FullVolatile, "full-volatile"),
     (Setup::Shards, "shards"),
+    (Setup::OneAddress, "one-address"),
     (Setup::Trial, "trial"),
 ];
 

@@ -1,6 +1,7 @@
 //! Three replicas that speak Redis's protocol, each the shipped binary in its own process, with the [set-up](setup).
 
 mod addresses;
+mod balancer;
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -26,6 +27,7 @@ impl Drop for StopOnDrop<'_> {
 
 /// A group. Dropping it kills the replicas.
 pub(crate) struct Group {
+    _balancer: Option<crate::Running>,
     replicas: TestGroup,
     pub(crate) addresses: Addresses,
 }
@@ -109,6 +111,7 @@ impl Group {
         setup::complete(&replicas);
         let addresses = Addresses::of(&replicas);
         Group {
+            _balancer: setup::has(Part::Balancer).then(|| balancer::start(&replicas, addresses)),
             replicas,
             addresses,
         }

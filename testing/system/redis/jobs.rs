@@ -6,7 +6,7 @@ use std::process::Command;
 use electrode_lab::wait_for;
 
 use super::debian;
-use super::harness::Group;
+use super::harness::{Addresses, Group};
 use crate::Running;
 use crate::setup::{self, Part};
 
@@ -82,30 +82,29 @@ pub(super) fn work_through_a_failover(
     program: impl Fn(&str) -> Command,
 ) {
     let (primary, addresses) = (group.primary(), group.addresses);
+    let is_balanced = addresses.urls() != addresses.direct().urls();
     let program = |role| {
         let mut command = program(role);
         command.envs(addresses.trust());
+        command.envs(is_balanced.then_some(("ONE_ADDRESS", "yes")));
         command
     };
-    let first = match worker {
-        Worker::AtPrimary => primary,
-        Worker::AtBackup => primary + 1,
+    let urls = match worker {
+        Worker::AtPrimary => urls_from(addresses, primary),
+        Worker::AtBackup => urls_from(addresses.direct(), primary + 1),
     };
-    let _worker = Running::start(program("work").args(urls_from(&group, first)));
+    let _worker = Running::start(program("work").args(urls));
     // An idle worker waits in a blocking command.
-    let client = redis::Client::open(group.addresses.url(first % 3)).unwrap();
-    let mut connection = client.get_connection().unwrap();
     wait_for("the worker's start", || {
-        let info: String = redis::cmd("INFO").query(&mut connection).unwrap();
-        (!info.contains("blocked_clients:0")).then_some(())
+        (0..3).find(|index| group.metric(*index, "redis_blocked_clients") > Some(0))
     });
     let jobs = acknowledged_through_a_failover(&mut group, &mut program("enqueue"));
-    let urls = urls_from(&group, primary + 2);
+    let urls = urls_from(addresses, primary + 2);
     succeeds(program("verify").args(urls).env("JOBS", jobs.join("\n")));
 }
 
-fn urls_from(group: &Group, first: usize) -> [String; 3] {
-    [0, 1, 2].map(|index| group.addresses.urls()[(first + index) % 3].clone())
+fn urls_from(addresses: Addresses, first: usize) -> [String; 3] {
+    [0, 1, 2].map(|index| addresses.urls()[(first + index) % 3].clone())
 }
 
 /// Runs a client with the URLs of all replicas, the primary's first, and kills the primary midway.
@@ -115,7 +114,7 @@ pub(super) fn acknowledged_through_a_failover(
     client: &mut Command,
 ) -> Vec<String> {
     let output = tempfile::NamedTempFile::new().unwrap();
-    client.args(urls_from(group, group.primary()));
+    client.args(urls_from(group.addresses, group.primary()));
     let mut client = Running::start(client.stdout(output.reopen().unwrap()));
     let mut wait_for_lines = |count: usize| {
         wait_for("the client's acknowledgements", || {

@@ -109,6 +109,10 @@ fn loses_no_write(file: &str, arguments: &[&str]) {
 
 #[test]
 fn celery_executes_every_acknowledged_job_when_the_primary_is_killed() {
+    setup::leave_out(
+        &[Part::RoundRobin],
+        "Celery relies on the order of commands on two connections",
+    );
     if are_installed() {
         loses_no_job("celery_jobs.py", Worker::AtBackup);
     }

@@ -22,6 +22,8 @@ struct Access {
     /// The file that clients trust, if the port has TLS.
     certificate: Option<&'static str>,
     logs_in: bool,
+    /// Whether programs get the balancer's address.
+    is_balanced: bool,
 }
 
 impl Addresses {
@@ -35,6 +37,7 @@ impl Addresses {
             certificate: setup::credential(group, "resp-tls")
                 .map(|_| &*file.display().to_string().leak()),
             logs_in: setup::credential(group, "resp-users").is_some(),
+            is_balanced: setup::has(setup::Part::Balancer),
         };
         let ips = [0, 1, 2].map(|index| group.hosts[index % group.size()].ip());
         Addresses(ips.map(|ip| SocketAddr::new(ip, RESP_PORT)), access)
@@ -44,7 +47,7 @@ impl Addresses {
     pub(crate) fn with_port(self, port: u16) -> Addresses {
         let other = Addresses(
             self.0.map(|address| SocketAddr::new(address.ip(), port)),
-            self.1,
+            self.direct().1,
         );
         if port == setup::SENTINEL_PORT {
             other.anonymous()
@@ -56,6 +59,12 @@ impl Addresses {
     /// The same for clients that don't log in.
     pub(crate) fn anonymous(mut self) -> Addresses {
         self.1.logs_in = false;
+        self
+    }
+
+    /// The same for programs that connect to the replicas themselves.
+    pub(crate) fn direct(mut self) -> Addresses {
+        self.1.is_balanced = false;
         self
     }
 
@@ -85,7 +94,12 @@ impl Addresses {
 
     /// All of them, as programs get them for arguments. Those also need [`Addresses::trust`].
     pub(crate) fn urls(self) -> [String; 3] {
-        self.0.map(|address| self.standard_url(address))
+        let balancer = self
+            .1
+            .is_balanced
+            .then(|| SocketAddr::new(self.0[0].ip(), super::balancer::PORT));
+        self.0
+            .map(|address| self.standard_url(balancer.unwrap_or(address)))
     }
 
     /// The variables with which a program trusts the group's certificate.

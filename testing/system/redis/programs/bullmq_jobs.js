@@ -7,7 +7,9 @@ const [role, ...urls] = process.argv.slice(2);
 const sentinels = urls.map((url) => new URL(url)).map((url) => ({ host: url.hostname, port: +url.port }));
 const connection = process.env.CLUSTER
   ? new (require("ioredis").Cluster)(urls, { redisOptions: { maxRetriesPerRequest: null } })
-  : { sentinels, name: "mymaster" };
+  : process.env.ONE_ADDRESS
+    ? sentinels[0]
+    : { sentinels, name: "mymaster" };
 // The hash tag keeps all keys of the queue in one slot.
 const name = process.env.CLUSTER ? "{jobs}" : "jobs";
 const report = (error) => console.error(error.message);

@@ -12,6 +12,8 @@ role, *urls = sys.argv[1:]
 
 
 def sentinels(database: int) -> str:
+    if "ONE_ADDRESS" in os.environ:
+        return f"{urls[0]}/{database}"
     return ";".join(f"{url.replace('redis', 'sentinel')}/{database}" for url in urls)
 
 

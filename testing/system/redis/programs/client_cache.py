@@ -11,7 +11,7 @@ cached = redis.from_url(sys.argv[2], protocol=3, cache_config=CacheConfig())
 
 
 def gets() -> int:
-    return observer.info("commandstats")["cmdstat_get"]["calls"]
+    return observer.info("commandstats").get("cmdstat_get", {}).get("calls", 0)
 
 
 for value in (b"one", b"two", b"three"):

@@ -8,7 +8,7 @@ Redis.silence_deprecations = true
 # The worker is the command `sidekiq`, which loads this file without arguments.
 role, *urls = Sidekiq.server? ? ["load", *ENV["URLS"].split] : ARGV
 sentinels = urls.map { |url| URI(url) }.map { |url| { host: url.host, port: url.port } }
-Sidekiq.redis = { url: "redis://mymaster", sentinels: sentinels, role: :master }
+Sidekiq.redis = ENV["ONE_ADDRESS"] ? { url: urls[0] } : { url: "redis://mymaster", sentinels: sentinels, role: :master }
 
 class Multiply
   include Sidekiq::Worker
