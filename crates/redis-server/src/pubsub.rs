@@ -12,7 +12,7 @@ mod remote;
 mod tracking;
 mod waiters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_redis_machine::settings::DEFAULT_EVENTS;
 use electrode_store::Kv;
@@ -53,6 +53,8 @@ pub(crate) struct Hub {
     pub(crate) departed: departed::Departed,
     /// The changes of subscriptions that are on their way through the log, by client.
     pub(crate) pending: BTreeMap<u64, Vec<Item>>,
+    /// The channels that clients have asked for and don't listen to yet, with those clients.
+    pub(crate) subscribing: BTreeSet<(Vec<u8>, u64)>,
     /// The letters of `notify-keyspace-events`.
     pub(crate) notify: String,
     /// The names by which clients of Sentinel know the group.
@@ -79,6 +81,12 @@ impl Hub {
             true => &mut self.sentinel_channels,
             false => &mut self.channels,
         }
+    }
+
+    /// Whether a subscription to this channel has arrived, and hasn't taken effect.
+    pub(crate) fn is_subscribing(&self, channel: &[u8]) -> bool {
+        let first = self.subscribing.range((channel.to_vec(), 0)..).next();
+        first.is_some_and(|(name, _)| name == channel)
     }
 
     /// The events that the store has to report.

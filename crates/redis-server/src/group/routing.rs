@@ -1,6 +1,6 @@
 //! Where a connection's request goes. [`route`] decides that without any effect, and `dispatch` sends it there.
 
-use electrode_store::batch::Marks;
+use electrode_store::batch::{Marks, Words};
 use electrode_store::level;
 use electrode_store::pipeline::MAX_PIPELINE_BYTES;
 use electrode_vr::Time;
@@ -23,6 +23,9 @@ pub(super) struct Conditions {
     are_disks_full: bool,
     /// Whether the connection has sent READONLY, and this replica's store is recent enough for it.
     may_lag: bool,
+    /// Whether the request names a key while a subscription to a channel of that name is under way. Celery subscribes and
+    /// then reads its result on another connection, without waiting. An earlier read would miss both value and message.
+    follows_subscription: bool,
 }
 
 /// What happens next with a request.
@@ -79,7 +82,7 @@ fn route(request: &Request, conditions: &Conditions) -> Route {
     }
     if request.is_local() && conditions.may_lag {
         Route::ReadLagging
-    } else if request.is_local() && conditions.is_normal {
+    } else if request.is_local() && conditions.is_normal && !conditions.follows_subscription {
         Route::Read
     } else if request.marks.contains(Marks::LONG) || request.bytes() > MAX_PIPELINE_BYTES / 2 {
         Route::Log(Lane::Alone)
@@ -112,6 +115,8 @@ impl RedisServer {
             has_backup_leases: self.service.machine.has_backup_leases(),
             are_disks_full: self.are_disks_full(),
             may_lag: self.may_read_lagging(slot.connection.recency),
+            follows_subscription: !self.service.hub.subscribing.is_empty()
+                && self.names_pending_channel(&slot.connection.request),
         };
         let connection = &mut self.slots.get_mut(&id).expect("it was found").connection;
         connection.chain.on_asked();
@@ -152,6 +157,19 @@ impl RedisServer {
                 (self.sharding).send_command(&self.service, id, op, *awaits_end);
             }
         }
+    }
+
+    fn names_pending_channel(&self, request: &Request) -> bool {
+        let (mut list, mut words) = (request.commands.list(), Words::new());
+        let names = || {
+            let is_pending = |words: &Words<'_>| {
+                words
+                    .get(1)
+                    .is_some_and(|key| self.service.hub.is_subscribing(key))
+            };
+            list.next_into(&mut words).then(|| is_pending(&words))
+        };
+        std::iter::from_fn(names).any(|it| it)
     }
 
     pub(super) fn set_state(&mut self, id: u64, state: State) {

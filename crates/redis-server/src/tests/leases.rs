@@ -49,3 +49,23 @@ fn a_client_that_caches_waits_for_all_writes() {
     let replies = commit(&mut lab, &client, &write);
     assert!(replies.contains("$3 old ") && replies.contains("invalidate *1 $1 b "));
 }
+
+#[test]
+fn a_read_is_ordered_behind_a_subscription_to_its_key_that_has_arrived_before_it() {
+    let mut lab = Lab::new("");
+    for (key, is_in_log) in [("other", false), ("result", true)] {
+        let [listener, reader] = [(); 2].map(|()| lab.connect());
+        lab.settle();
+        listener.send(b"subscribe result\r\n");
+        assert_eq!(
+            lab.say(&reader, format!("get {key}\r\n").as_bytes()),
+            "$-1 "
+        );
+        assert_eq!(
+            lab.sent.windows(3).any(|it| it == b"get"),
+            is_in_log,
+            "{key}"
+        );
+        assert!(lab.server.service().hub.subscribing.is_empty());
+    }
+}

@@ -35,6 +35,7 @@ fn each_request_has_its_route() {
         has_backup_leases: false,
         are_disks_full: false,
         may_lag: false,
+        follows_subscription: false,
     };
     let changing = Conditions { is_normal: false, ..usual };
     let leasing = Conditions { has_backup_leases: true, ..usual };
