@@ -10,6 +10,7 @@ mod disks;
 mod failover;
 mod failures;
 mod follow;
+mod followers;
 mod footprint;
 pub(crate) mod harness;
 mod hostility;

@@ -1,5 +1,7 @@
 //! `electrode export`: the store of a running group as an RDB file (docs/operating/import-export.md).
 
+mod cut_over;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -21,17 +23,18 @@ use crate::cluster::Cluster;
 use crate::member::{config_and_key, known_addresses};
 use crate::output::conclude;
 
-/// Write the store of a running group to an RDB file, which Redis 7.0 and later load.
+/// Write the store of a running group to an RDB file, which Redis 7.0 and later load, or hand it over to a Redis that follows it.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "export",
+    example = "{command_name} --output dump.rdb\n{command_name} --cut-over redis://user:password@10.0.0.5:6379",
     note = "The file is one consistent snapshot, with everything that was acknowledged before the \
             command started. The group keeps serving. Only the file's owner can read it. In a cluster it \
             has one such snapshot of each group.",
     error_code(
         1,
-        "the file can't be written, or the group is not a store: nothing was saved"
+        "the file can't be written, the group is not a store, or a follower hasn't confirmed: nothing was saved or changed"
     ),
     error_code(2, "the command line, the configuration or the key is wrong"),
     error_code(3, "the group doesn't answer")
@@ -39,7 +42,20 @@ use crate::output::conclude;
 pub(crate) struct Export {
     /// the file to write
     #[argh(option)]
-    output: PathBuf,
+    output: Option<PathBuf>,
+
+    /// make the group read-only, and wait until this follower has the last write:
+    /// redis[s]://[user:password@]host[:port]; repeat it for each shard
+    #[argh(option)]
+    cut_over: Vec<String>,
+
+    /// for rediss://: a PEM file with the authorities of the follower's certificate (default: the system's)
+    #[argh(option)]
+    cacert: Option<PathBuf>,
+
+    /// for rediss://: a PEM file with this client's certificate and its private key (default: none)
+    #[argh(option)]
+    cert: Option<PathBuf>,
 
     /// write the format of Valkey 9, which doesn't load Redis's hash fields with a TTL
     #[argh(switch)]
@@ -54,12 +70,19 @@ pub(crate) struct Export {
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
-    /// how long to wait for an up-to-date replica, in seconds or as 200ms (default: 10)
+    /// how long to wait for an up-to-date replica or the followers, in seconds or as 200ms (default: 10)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
     timeout: Time,
 }
 
 pub(crate) fn run(arguments: &Export) -> ExitCode {
+    if !arguments.cut_over.is_empty() {
+        return cut_over::run(arguments);
+    }
+    if arguments.output.is_none() {
+        let missing = anyhow::anyhow!("expected --output FILE or --cut-over URL");
+        return conclude("export", Err::<(), _>(missing), |_| USAGE);
+    }
     let found = config_and_key(&arguments.config, &arguments.group_key_file)
         .and_then(|(config, key)| Ok((known_addresses(&config)?, config, key)));
     let otherwise = if found.is_ok() { 1 } else { USAGE };
@@ -67,7 +90,7 @@ pub(crate) fn run(arguments: &Export) -> ExitCode {
         Some(_) => arguments.write_cluster(&config, key),
         None => arguments.write_group(&addresses, key),
     });
-    let name = arguments.output.display();
+    let name = arguments.file().display();
     let printed =
         written.map(|(keys, moment)| println!("{name}: {} keys, {moment}", HumanCount(keys)));
     conclude("export", printed, |error| {
@@ -76,8 +99,12 @@ pub(crate) fn run(arguments: &Export) -> ExitCode {
 }
 
 impl Export {
+    fn file(&self) -> &Path {
+        self.output.as_ref().expect("it was checked")
+    }
+
     fn writing(&self) -> String {
-        format!("writing {}", self.output.display())
+        format!("writing {}", self.file().display())
     }
 
     /// Has `fill` give the file its snapshots. Returns the number of keys.
@@ -85,7 +112,7 @@ impl Export {
         &self,
         fill: impl FnOnce(&mut rdb::Export<'_>) -> anyhow::Result<()>,
     ) -> anyhow::Result<u64> {
-        write_whole(&self.output, |file| {
+        write_whole(self.file(), |file| {
             let export = match self.valkey {
                 true => rdb::Export::begin_for_valkey(file),
                 false => rdb::Export::begin(file),

@@ -20,7 +20,7 @@ use crate::cluster::listing::{Listing, Source};
     name = "config",
     example = "{command_name} get\n{command_name} get maxmemory\n{command_name} set maxmemory 4gb maxmemory-policy allkeys-lru",
     note = "The settings are maxmemory, memory-limit, maxmemory-policy, notify-keyspace-events, read-leases, \
-            busy-reply-threshold and timeout. Several change together or not at all. With a line `shards` they apply to each shard.",
+            busy-reply-threshold, timeout and read-only. Several change together or not at all. With a line `shards` they apply to each shard.",
     error_code(1, "the group refused the request, and nothing has changed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "the group doesn't answer; a change may have been made")
@@ -76,7 +76,7 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
         Some((action, pairs))
             if action == "set" && !pairs.is_empty() && pairs.len().is_multiple_of(2) =>
         {
-            let mut request: Vec<&[u8]> = vec![b"config", b"set"];
+            let mut request = Vec::new();
             for [name, value] in pairs.as_chunks().0 {
                 let setting = find(name)?;
                 setting
@@ -84,19 +84,25 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
                     .map_err(|_| anyhow!("{name} {value:?}: expected {}", setting.expected))?;
                 request.extend([name.as_bytes(), value.as_bytes()]);
             }
-            let listing = Listing::of(&group.load()?);
-            let groups = match listing.source {
-                Source::Catalog(_) => vec![(String::new(), listing.any_group())],
-                _ => all_covered(&listing.config, group.key()?.as_ref())?,
-            };
-            for (shard, config) in groups {
-                let done = group.run_in(&config, &request);
-                done.inspect_err(|_| eprint!("{shard}"))?;
-            }
-            Ok(String::new())
+            set(group, &request).map(|()| String::new())
         }
         _ => bail!("expected get [NAME...], or set NAME VALUE [NAME VALUE...]"),
     }
+}
+
+/// Sets names, each followed by its value, in the group or in each shard.
+pub(crate) fn set(group: &Group<'_>, pairs: &[&[u8]]) -> Result<()> {
+    let request = [&[&b"config"[..], b"set"], pairs].concat();
+    let listing = Listing::of(&group.load()?);
+    let groups = match listing.source {
+        Source::Catalog(_) => vec![(String::new(), listing.any_group())],
+        _ => all_covered(&listing.config, group.key()?.as_ref())?,
+    };
+    for (shard, config) in groups {
+        let done = group.run_in(&config, &request);
+        done.inspect_err(|_| eprint!("{shard}"))?;
+    }
+    Ok(())
 }
 
 fn find(name: &str) -> Result<&'static Setting> {

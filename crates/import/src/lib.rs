@@ -16,6 +16,7 @@ mod server;
 mod spool;
 mod stream;
 mod target;
+mod way_out;
 mod writer;
 mod writers;
 
@@ -36,6 +37,7 @@ use connection::Connection;
 pub use cut_over::{run as cut_over, stop_following};
 pub use follow::run as follow;
 pub use server::Server;
+pub use way_out::Followers;
 use writer::Mode;
 pub use writers::Destination;
 use writers::Writers;

@@ -92,6 +92,12 @@ impl Machine {
         self
     }
 
+    /// Those files.
+    #[must_use]
+    pub fn spools(&self) -> Option<Arc<dyn Spools>> {
+        self.0.spools.borrow().clone()
+    }
+
     /// Makes the limit of scripts count processor time by this clock, instead of wall time.
     pub fn set_thread_clock(&self, clock: ThreadClock) {
         self.0.thread_clock.set(Some(clock));

@@ -402,9 +402,10 @@ impl Run {
             }
             Some((command, Place::Primary(_))) if command.level > self.level => error(TOO_EARLY),
             Some((command, Place::Primary(AtPrimary::Function)))
-                if self.stage().is_read_only() && functions::is_write(command, words) =>
+                if let Some(refusal) = self.stage().write_refusal()
+                    && functions::is_write(command, words) =>
             {
-                error(follow::READ_ONLY)
+                error(refusal)
             }
             Some((_, Place::Primary(AtPrimary::Function))) => {
                 let (limits, is_import) = (self.limits, unit.is_import(self.level));

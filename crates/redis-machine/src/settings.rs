@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, READ_LEASES};
+use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, READ_LEASES, READ_ONLY};
 use electrode_store::{Kv, Policy, level};
 
 pub use report::{Report, Reports};
@@ -38,6 +38,9 @@ pub const OLD_SCRIPT_LIMIT: &str = "lua-time-limit";
 
 /// The seconds after which an idle client is disconnected; 0: never.
 pub const IDLE_TIMEOUT: &str = "timeout";
+
+/// `electrode export --cut-over` sets `read-only` to this and a random number, by which it knows its followers.
+pub const CUT_OVER: &str = "cut-over-";
 
 /// The default of [`SCRIPT_LIMIT`]. It is also the lowest value: in Redis a lower one stops no script.
 pub const USUAL_SCRIPT_LIMIT: Duration = Duration::from_secs(2);
@@ -132,6 +135,19 @@ pub const SETTINGS: &[Setting] = &[
         parse: |text| number_within(text, 0..=i32::MAX as u64),
         expected: "a number of seconds, or 0 for no timeout",
     },
+    Setting {
+        name: READ_ONLY,
+        flag: None,
+        parse: |text| {
+            let is_cut_over = |it: &str| {
+                it.strip_prefix(CUT_OVER)
+                    .is_some_and(|id| id.parse::<u64>().is_ok())
+            };
+            Some(text.to_ascii_lowercase())
+                .filter(|it| it == "yes" || it == "no" || is_cut_over(it))
+        },
+        expected: "yes or no",
+    },
 ];
 
 /// The value of a setting without a flag, until it is set.
@@ -141,6 +157,7 @@ pub fn default_of(name: &str) -> Option<&'static str> {
         EVENTS => Some(DEFAULT_EVENTS),
         SCRIPT_LIMIT => Some("2000"),
         IDLE_TIMEOUT => Some("0"),
+        READ_ONLY => Some("no"),
         _ => None,
     }
 }
@@ -174,6 +191,7 @@ fn needs(name: &str, value: &str) -> (u32, &'static str) {
     match (name, value) {
         (READ_LEASES, "all") => (level::CHAINS, "0.4.0"),
         (SCRIPT_LIMIT | IDLE_TIMEOUT, _) => (level::FINGERPRINTS, "0.5.0"),
+        (READ_ONLY, _) => (level::MEASURED, "0.6.0"),
         _ => (0, "0.3.0"),
     }
 }

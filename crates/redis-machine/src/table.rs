@@ -409,6 +409,16 @@ const COMMANDS: &[(Command, Place)] = &[
         .with(SUBSCRIBES.union(Flags::PATTERNS)),
     ),
     here(
+        Here::Sync,
+        server(
+            "psync",
+            -3,
+            "2.8.0",
+            "Sends a snapshot and then every change, to a Redis that follows the group.",
+        )
+        .with(Flags::ADMIN.union(Flags::NO_MULTI)),
+    ),
+    here(
         Here::PubSub,
         Command::new(
             "pubsub",
@@ -471,7 +481,7 @@ const COMMANDS: &[(Command, Place)] = &[
             "replconf",
             -1,
             "3.0.0",
-            "Accepts the options that come before SYNC.",
+            "Accepts the options that come before SYNC and PSYNC, and the acknowledgements of a follower.",
         ),
     ),
     here(

@@ -106,6 +106,7 @@ pub(crate) struct Details {
     pub(crate) is_tracking: bool,
     /// Whether it has sent READONLY.
     pub(crate) is_read_only: bool,
+    pub(crate) is_follower: bool,
 }
 
 /// What another connection, or the server, wants of a connection. Later ones take precedence.
@@ -372,6 +373,7 @@ impl Client {
     pub(crate) fn line(&self, now: Time) -> String {
         let details = &self.details;
         let flags = [
+            (details.is_follower, 'S'),
             (self.listens(), 'P'),
             (details.queued.is_some(), 'x'),
             (details.is_blocked, 'b'),

@@ -25,6 +25,7 @@ mod sentinel;
 mod sync;
 mod tracking;
 mod transaction;
+mod transfer;
 
 use std::sync::Arc;
 
@@ -54,7 +55,7 @@ use electrode_redis_machine::acl::User;
 use electrode_redis_machine::table::{self, Here, Place};
 pub(crate) use gathering::LONG_COMMAND;
 use listen::Subscriptions;
-use sync::Transfer;
+use sync::Replication;
 use tracking::Caching;
 use transaction::{Queue, Transaction, Watched};
 
@@ -127,10 +128,7 @@ pub(crate) struct Connection {
     pub(crate) recency: Recency,
     /// Whether the slots of its shard channels may have moved.
     pub(crate) checks_channels: bool,
-    /// Whether the client has introduced itself as a replica of Redis.
-    is_replica: bool,
-    /// The snapshot that it is sent, after which it ends.
-    transfer: Option<Box<Transfer>>,
+    replication: Replication,
     /// The bytes for the client, and a long string of the store that belongs at a place among them.
     output: Vec<u8>,
     string: Option<(usize, SharedString)>,
@@ -158,8 +156,8 @@ enum Purpose {
     Current,
     /// The same for the answer to a change, so that the client finds it made.
     Changed(Vec<u8>),
-    /// SYNC's snapshot is taken at its place in the log.
-    Snapshot(&'static Command),
+    /// The snapshot of SYNC or PSYNC is taken at its place in the log.
+    Snapshot(&'static Command, Call),
     /// It changes the cluster.
     Cluster,
     /// Its answer is that of a command that has waited for an event.
@@ -206,8 +204,7 @@ impl Connection {
             no_touch: false,
             recency: Recency::default(),
             checks_channels: false,
-            is_replica: false,
-            transfer: None,
+            replication: Replication::default(),
             output: Vec::new(),
             string: None,
             uncounted_errors: Vec::new(),
@@ -287,7 +284,7 @@ impl Connection {
         {
             return step;
         }
-        if let Some(step) = self.go_on_transferring(service) {
+        if let Some(step) = self.go_on_replicating(service) {
             return step;
         }
         self.deliver(service, FULL);
@@ -332,7 +329,7 @@ impl Connection {
     /// effect, and gets no reply: client libraries reconnect after a close, but pass an error on to their program.
     fn withdraw(&mut self, service: &mut Service) -> Option<Step> {
         self.closes = true;
-        self.transfer = None;
+        self.replication.transfer = None;
         self.stop_waiting(service, true);
         let follows_log = service.level.is_some() && !service.is_out_of_service();
         let listens = self.subscriptions.len() > 0 && !self.client.is_sentinel;
@@ -518,7 +515,9 @@ impl Connection {
                 Outcome::Executed { answers, .. } => self.say_answers(service, answers),
                 _ => self.say(&Answer::Error(&outcome.error(false))),
             },
-            Purpose::Snapshot(command) => self.begin_transfer(service, command, outcome),
+            Purpose::Snapshot(command, call) => {
+                self.begin_transfer(service, (command, &call), outcome)
+            }
             Purpose::Cluster => self.say_done(
                 (outcome == Outcome::DONE)
                     .then_some(())
@@ -676,6 +675,10 @@ impl Connection {
         self.depart(service);
         self.stop_tracking(service);
         self.stop_monitoring(service);
+        self.stop_following(service);
+        if let Some(Purpose::Barrier(command, calls)) = &self.purpose {
+            self.stop_subscribing(service, command, calls);
+        }
         self.stop_waiting(service, true);
         let hub = &mut service.hub;
         hub.clients.remove(self.client.id);

@@ -316,6 +316,7 @@ impl RedisServer {
             self.work(replica, sockets, until);
         }
         self.share_room();
+        self.service.serve_followers();
         self.poll_parts(replica, sockets);
         self.send_writes(replica.clock);
         let has_port = self.service.settings.has_port;
@@ -374,6 +375,7 @@ impl RedisServer {
             self.ops.link.deadline(),
             self.service.hub.deadline(),
             self.service.drains_until,
+            self.service.followers.deadline,
             self.deadline_of_parts(),
         ];
         Time::earliest(&deadlines)
@@ -441,6 +443,7 @@ impl RedisServer {
             // A server that writes has to see when eviction is behind.
             || (self.evictor.is_some() && !(self.ops.flights.is_empty() && self.held.is_empty()))
             || self.service.hub.has_local_interest()
+            || !self.service.followers.is_empty()
             || self
                 .ops.flights
                 .iter()

@@ -10,6 +10,7 @@
 //! | all clients: batches, read indexes, the session with the primary | `group`, with [`RedisServer`] |
 //! | subscribers, blocked clients and cached keys, here and at other replicas | `pubsub` |
 //! | the primary's work in a cluster: joining, reports, moves | [`cluster`] |
+//! | real Redis servers that follow this replica | `followers` |
 //! | sockets and TLS | [`net`] |
 
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ mod by_id;
 mod clients;
 pub mod cluster;
 mod connection;
+mod followers;
 mod group;
 pub mod net;
 mod op_size;
@@ -30,6 +32,7 @@ mod service;
 mod tests;
 
 pub use electrode_redis_machine::{Machine, REDIS_VERSION, Workers};
+pub use followers::CUT_OVER_CHANNEL;
 pub use group::{Readiness, RedisServer, Transport};
 pub use net::linux::{Addresses, StartError, resident_bytes};
 pub use service::{Files, Settings};

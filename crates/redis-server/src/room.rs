@@ -42,6 +42,10 @@ impl Room {
         self.capacity.store(bytes, Ordering::Relaxed);
     }
 
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn set_awaited(&self, is_awaited: bool) {
         self.is_awaited.store(is_awaited, Ordering::Relaxed);
     }
@@ -63,6 +67,12 @@ impl Room {
         self.take_if(bytes, |used| {
             used < self.capacity.load(Ordering::Relaxed) / 2
         })
+    }
+
+    /// The same if a quarter of the room is free.
+    pub(crate) fn take_leaving_a_quarter(self: &Arc<Room>, bytes: usize) -> Option<Lease> {
+        let is_free = self.used() < self.capacity.load(Ordering::Relaxed) / 4 * 3;
+        is_free.then(|| self.take(bytes))?
     }
 
     /// Takes room even if there is none. Nothing else fits until enough has returned.

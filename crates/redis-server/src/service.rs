@@ -21,6 +21,7 @@ use electrode_vr::Time;
 use crate::clients::{Clients, Identity};
 use crate::cluster::Plan;
 use crate::connection::Connection;
+use crate::followers::Followers;
 use crate::op_size::OpSize;
 use crate::pubsub::Hub;
 use crate::request::RequestPool;
@@ -48,6 +49,9 @@ const MAIL_BYTES: usize = 256 << 20;
 const MAIL_SHARE: usize = 2;
 const UNREAD_SHARE: usize = 2;
 const TRACKING_SHARE: usize = 8;
+
+/// Followers' buffers may take one part in so many before those are shared out.
+const FOLLOWERS_SHARE: usize = 2;
 
 /// The files of a replica that concern the group's settings.
 pub trait Files: std::fmt::Debug {
@@ -188,6 +192,7 @@ pub(crate) struct Service {
     pub(crate) drains_until: Option<Time>,
     /// The snapshots that were sent lately. Those under way are alive.
     pub(crate) transfers: Vec<Weak<()>>,
+    pub(crate) followers: Followers,
 }
 
 impl Service {
@@ -227,12 +232,15 @@ impl Service {
             started: None,
             drains_until: None,
             transfers: Vec::new(),
+            followers: Followers::default(),
         }
     }
 
     /// Gives clients' buffers what the memory limit and the data leave for them.
     pub(crate) fn follow_memory(&mut self) {
         let bytes = (self.machine.store().bytes_for_clients()).unwrap_or(usize::MAX);
+        self.followers.resize(bytes / FOLLOWERS_SHARE);
+        let bytes = bytes - self.followers.used_bytes().min(bytes / FOLLOWERS_SHARE);
         self.room.resize(INPUT_BYTES.min(bytes));
         self.unread.resize(bytes / UNREAD_SHARE);
         self.blocked.resize(bytes / UNREAD_SHARE);

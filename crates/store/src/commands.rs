@@ -352,12 +352,12 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>, quota: Option<Quo
     {
         return Err(Failure::Error(error));
     }
-    if space.look().is_read_only()
+    if let Some(refusal) = space.look().write_refusal()
         && command.flags.contains(Flags::WRITE)
         && command.group != Group::PubSub
         && space.look().selected() != INTERNAL
     {
-        return Err(Failure::error(crate::follow::READ_ONLY));
+        return Err(Failure::error(refusal));
     }
     let is_full =
         |quota: &Quota| space.look().selected() != INTERNAL && quota.is_reached(space.look());

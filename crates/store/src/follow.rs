@@ -74,6 +74,9 @@ pub(crate) fn run(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
     if position(space) != expected {
         return Err(Failure::error(MOVED));
     }
+    if expected.is_empty() && space.read_only.applies {
+        return Err(Failure::error(crate::settings::WRITES_REFUSED));
+    }
     if expected.is_empty() && has_data(space) {
         return Err(Failure::error(NOT_EMPTY));
     }

@@ -9,6 +9,7 @@
 //! | the settings in the state | [`settings`], [`users`] |
 //! | slots, and their moves between groups | [`cluster`] |
 //! | following another server | [`follow`] |
+//! | the commands for a Redis that follows this store | [`delta`] |
 //! | RDB files and DUMP payloads | [`rdb`] |
 
 #![forbid(unsafe_code)]
@@ -18,6 +19,7 @@ pub mod cluster;
 pub mod command;
 pub mod commands;
 mod data;
+pub mod delta;
 mod exec;
 pub mod follow;
 #[doc(hidden)]

@@ -23,6 +23,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 pub(crate) use builder::{Builder, Item};
 pub use export::{Export, Selection};
 pub use import::{Import, Restore, Summary};
+pub(crate) use write::fields as fields_of_entry;
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 

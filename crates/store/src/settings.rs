@@ -23,10 +23,15 @@ pub const MEMORY_LIMIT: &str = "memory-limit";
 pub const DISK_FULL: &str = "disk full";
 /// Which replicas answer reads under a lease: `no`, `yes` (the primary) or `all`.
 pub const READ_LEASES: &str = "read-leases";
+/// `no`, or else clients can't write: `yes`, or the name of a cut-over. It needs level 6.
+pub const READ_ONLY: &str = "read-only";
 /// The op that first stored the settings.
 pub const SINCE: &str = "since";
 /// The digest of the users, if the state has some.
 pub const USERS: &str = "users";
+
+/// The error for a write under [`READ_ONLY`].
+pub const WRITES_REFUSED: &str = "READONLY the group is read-only, as after a cut-over to another server: write there, or run `electrode config set read-only no`";
 
 /// The names by which replicas compare the quota and the policy until they are stored.
 pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
@@ -119,6 +124,7 @@ impl Kv {
         if version(&self.space) != self.settings_version() {
             self.settings = Settings::of(&self.space);
             self.fingerprints.follow(&self.space);
+            self.space.read_only.is_set = self.setting(READ_ONLY).is_some_and(|it| it != "no");
         }
         self.quota = self.settings.map_or(self.first_quota, |it| it.quota);
         self.note_following();
@@ -128,6 +134,12 @@ impl Kv {
     #[must_use]
     pub fn settings_version(&self) -> Option<u64> {
         self.settings.map(|settings| settings.version)
+    }
+
+    /// Whether [`READ_ONLY`] is set.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.space.read_only.is_set
     }
 
     /// A field of the settings.

@@ -41,6 +41,7 @@ const FIGURES: &[(&str, Measure)] = &[
     ("cluster", store::cluster::measure),
     ("commands", store::commands::measure),
     ("follow", store::moving::measure_follow),
+    ("follower", store::follower::measure),
     ("gain", store::gain::measure),
     ("limit", store::footprint::measure_limit),
     ("links", store::links::measure),

@@ -6,6 +6,7 @@
 pub(crate) mod cluster;
 pub(crate) mod commands;
 mod connections;
+pub(crate) mod follower;
 pub(crate) mod footprint;
 pub(crate) mod gain;
 pub(crate) mod links;

@@ -155,6 +155,7 @@ fn the_figures_of_moving_data_have_rates() {
     for (name, column) in [
         ("follow", "applied"),
         ("archive", "with an archive"),
+        ("follower", "with a follower"),
         ("tools", "MB/s"),
     ] {
         let rows = rows(name, &["--row", "1", "--state-mib", "16"]);

@@ -285,7 +285,7 @@ fn full_of_hashes() -> Option<Group> {
 }
 
 #[test]
-fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends() {
+fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_is_on_the_disk() {
     let Some(group) = full_of_hashes() else {
         return;
     };
@@ -299,10 +299,14 @@ fn writes_during_a_snapshot_wait_at_the_memory_limit_until_a_stalled_sync_ends()
         group.wait_equal();
         let waited = group.metric(index, "store_memory_wait_microseconds_total");
         assert!(waited > Some(0), "replica {index}");
-        // The connection ends, with no more than its queues held.
+        group.wait_logged(index, "to a Redis client to its disk");
         let mut rest = Vec::new();
         let _ = holder.read_to_end(&mut rest);
-        assert!(rest.len() < HASHES * 1000, "{} bytes", rest.len());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let start = rest.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+        std::fs::write(&file, &rest[start..]).unwrap();
+        let checked = ["import", "--check", file.path().to_str().unwrap()];
+        super::source::expect(&group, &checked, 0, "keys");
         let peak = peak_bytes(group.pid(index).unwrap());
         assert!(peak < LIMIT / 3 * 4, "replica {index} took {peak} bytes");
     }

@@ -32,6 +32,40 @@ fn move_from_redis() {
 }
 
 #[test]
+fn move_in_and_back_to_redis() {
+    if setup::skips(&[Part::Shards], "each shard needs its own follower") {
+        return;
+    }
+    setup::leave_out(&[Part::Ballast], "only an empty group can follow a server");
+    let group = Group::start();
+    let Some(source) = super::followers::follower(&group, DEBIAN, 0) else {
+        return;
+    };
+    let (url, mut redis) = (source.url(), source.connect());
+    call::<()>(&mut redis, "debug populate 1000");
+    let (host, port) = (
+        group.hosts[1].ip().to_string(),
+        setup::RESP_PORT.to_string(),
+    );
+    let variables = [("SOURCE", &*url), ("HOST", &host), ("PORT", &port)];
+    let page = "import-export.md";
+    let _shells =
+        ["Move from Redis", "Move back to Redis"].map(|it| follow_on(page, &group, it, &variables));
+    super::followers::wait_linked(&mut redis);
+    group.redirected().call::<()>("set last write");
+    let cut_over = &manual::blocks(page, "Move back to Redis")[1];
+    let cut_over = manual::replaced(cut_over, "--cut-over", "--timeout 120 --cut-over");
+    let mut shell = manual::shell(&cut_over, group.config().parent().unwrap());
+    super::jobs::succeeds(
+        shell
+            .envs(variables)
+            .envs(group.launch(0).environment.clone()),
+    );
+    assert_eq!(call::<u64>(&mut redis, "del last key:0"), 2);
+    assert_eq!(call::<u64>(&mut redis, "dbsize"), 999);
+}
+
+#[test]
 fn undo_a_flushall() {
     let (group, archive) = (Group::spread(), Archive::new());
     let (mut ours, _process) = (group.redirected(), archive.start(&group, &[]));

@@ -107,7 +107,7 @@ impl Source {
     }
 
     /// Each key with its value's digest, its deadline and its stream's groups; and the functions.
-    fn content(&self) -> Vec<String> {
+    fn content(&self) -> Vec<(String, i64)> {
         let (mut redis, mut lines) = (self.connect(), Vec::new());
         for database in 0..16 {
             call::<()>(&mut redis, &format!("select {database}"));
@@ -127,22 +127,19 @@ impl Source {
                     }
                     _ => ask(&["debug", "digest-value"], &[]),
                 };
-                let deadline = ask(&["pexpiretime"], &[]);
+                let Some(redis::Value::Int(deadline)) = ask(&["pexpiretime"], &[]) else {
+                    panic!("PEXPIRETIME has failed");
+                };
                 let pending = ask(&["xpending"], &["workers"]);
-                lines.push(format!(
-                    "{database} {} {digest:?} {deadline:?} {pending:?}",
-                    key.escape_ascii()
-                ));
+                let line = format!("{database} {} {digest:?} {pending:?}", key.escape_ascii());
+                lines.push((line, deadline));
             }
         }
-        lines.push(format!(
-            "{:?}",
-            redis::cmd("fcall_ro")
-                .arg("seven")
-                .arg(0)
-                .query::<u8>(&mut redis)
-                .ok()
-        ));
+        let seven = redis::cmd("fcall_ro")
+            .arg("seven")
+            .arg(0)
+            .query::<u8>(&mut redis);
+        lines.push((format!("{:?}", seven.ok()), 0));
         lines.sort();
         lines
     }
@@ -150,18 +147,28 @@ impl Source {
     /// Waits until the keys that expire soon are gone, and compares the rest with the group's.
     #[track_caller]
     pub(super) fn expect_same_as(&self, group: &Group) {
+        self.expect_same_within(group, 0);
+    }
+
+    /// The same with deadlines that may differ by so many milliseconds.
+    #[track_caller]
+    pub(super) fn expect_same_within(&self, group: &Group, ms: u64) {
         let copy = self.with_export_of(group);
         std::thread::sleep(std::time::Duration::from_millis(SHORT_TTL_MS + 100));
         let (theirs, ours) = (self.content(), copy.content());
-        let only = |one: &[String], other: &[String]| -> Vec<String> {
+        let only = |one: &[(String, i64)], other: &[(String, i64)]| -> Vec<_> {
+            let is_there = |(line, deadline): &(String, i64)| {
+                let found = other.binary_search_by(|it| it.0.cmp(line));
+                found.is_ok_and(|at| other[at].1.abs_diff(*deadline) <= ms)
+            };
             one.iter()
-                .filter(|it| other.binary_search(it).is_err())
+                .filter(|it| !is_there(it))
                 .take(10)
                 .cloned()
                 .collect()
         };
         assert!(
-            theirs == ours,
+            only(&theirs, &ours).is_empty() && only(&ours, &theirs).is_empty(),
             "the source: {:#?}\nthe group: {:#?}",
             only(&theirs, &ours),
             only(&ours, &theirs)

@@ -64,6 +64,8 @@ const ALL: &[&str] = &[
     "cli/system::redis::cluster::against_redis::later::",
     "cli/system::redis::cluster::programs::later::",
     "cli/system::redis::follow::later::",
+    "cli/system::redis::followers::later::",
+    "store/store::delta::later::",
 ];
 
 /// The packages whose tests only the gate builds, by their folders. That takes a quarter of the CPU time of a first run,
@@ -116,6 +118,7 @@ const GATE: &[&str] = &[
     "cli/system::redis::cluster::machines::operator::",
     "cli/system::redis::cluster::machines::resizing::",
     "cli/system::redis::cluster::membership::",
+    "cli/system::redis::followers::",
     "cli/system::redis::footprint::a_",
     "cli/system::redis::footprint::full_disks",
     "cli/system::redis::footprint::memory_returns_although_the_history",
@@ -168,6 +171,9 @@ const OWN_TOPOLOGY: &[&str] = &[
     "cli/system::redis::failures::",
 ];
 
+/// The only ones that run under `one-address`: those of real programs.
+const BALANCED: &[&str] = &["cli/system::redis::jobs::", "cli/system::redis::programs::"];
+
 /// The suites that take more than a few seconds, fastest first. All others run before them in their lane.
 const SLOW: &[&str] = &[
     "vr/core",
@@ -212,7 +218,7 @@ const SANDBOX_SAMPLE: &[&str] = &[
 ];
 
 /// Every table, for [`check`].
-const TABLES: [&[&str]; 9] = [
+const TABLES: [&[&str]; 10] = [
     ALL,
     PROGRAMS,
     CHILDREN,
@@ -222,6 +228,7 @@ const TABLES: [&[&str]; 9] = [
     SANDBOX_SAMPLE,
     WITH_SETUP,
     OWN_TOPOLOGY,
+    BALANCED,
 ];
 
 fn lists(table: &[&str], test: &str) -> bool {
@@ -246,6 +253,9 @@ pub(super) fn of(test: &str) -> Tier {
 
 /// Whether a test runs under this set-up.
 pub(super) fn takes(test: &str, setup: Setup) -> bool {
+    if setup == Setup::OneAddress {
+        return lists(BALANCED, test);
+    }
     lists(WITH_SETUP, test)
         && (matches!(setup, Setup::Production | Setup::Trial) || !lists(OWN_TOPOLOGY, test))
 }

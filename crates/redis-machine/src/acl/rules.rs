@@ -8,7 +8,7 @@ use crate::table;
 
 /// The commands of Redis 8.8 and Valkey 9.1 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "bgrewriteaof bgsave debug failover \
-    lastsave lolwut migrate module pfdebug pfselftest psync \
+    lastsave lolwut migrate module pfdebug pfselftest \
     replicaof restore-asking save shutdown slaveof slowlog \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring \
     arscan arseek arset clusterscan commandlog hotkeys increx trimslots xcfgset xidmprecord \

@@ -112,9 +112,14 @@ impl Connection {
                     filters = &rest[ids.len() - 1..];
                     found.retain(|client| ids.contains(&client.identity.id.cast_signed()));
                 }
-                (b"type", b"normal") => found.retain(|client| !client.listens()),
+                (b"type", b"normal") => {
+                    found.retain(|client| !client.listens() && !client.details.is_follower)
+                }
                 (b"type", b"pubsub") => found.retain(|client| client.listens()),
-                (b"type", b"master" | b"replica" | b"slave") => found.clear(),
+                (b"type", b"replica" | b"slave") => {
+                    found.retain(|client| client.details.is_follower)
+                }
+                (b"type", b"master") => found.clear(),
                 (b"addr", _) => found.retain(|client| Some(client.identity.peer) == address),
                 (b"laddr", _) => found.retain(|client| Some(client.identity.local) == address),
                 (b"user", _) => found.retain(|client| client.details.user.as_bytes() == *value),

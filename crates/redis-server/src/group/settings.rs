@@ -305,6 +305,15 @@ impl RedisServer {
         let raise = settings::script_limit(&store).saturating_sub(settings::USUAL_SCRIPT_LIMIT);
         self.service.longer_scripts = u64::try_from(raise.as_nanos()).unwrap_or(0);
         self.idle.follow(&store, self.service.now);
+        // A blocked pop gets the error of a write, so its client looks for another server.
+        if store.is_read_only() {
+            let clients = &mut self.service.hub.clients;
+            for id in clients.ids() {
+                if clients[id].wants_element {
+                    clients.order(id, crate::clients::Order::Retry);
+                }
+            }
+        }
         let stored = store.setting(USERS).and_then(|digest| digest.parse().ok());
         let digest = stored.unwrap_or_else(|| self.own.users.digest());
         let removals = Removals::after(&store, self.own.removals);

@@ -492,7 +492,7 @@ fn sync_sends_one_snapshot_to_few_clients_at_a_time() {
     received.extend(slow[0].take());
     assert!(received == [format!("${}\r\n", file.len()).into_bytes(), file].concat());
     let answers = lab.say(&stream, b"replconf listening-port 1\r\nsync\r\n");
-    assert_eq!(answers.matches("can't be a replica").count(), 2);
+    assert_eq!(answers.matches("needs PSYNC").count(), 1);
     // One that never reads is given up.
     while !slow[1].is_closed() {
         lab.wait(61_000);

@@ -33,7 +33,9 @@ const SECTIONS: &[Section] = &[
     ("Memory", true, |it, _| it.memory()),
     ("Persistence", true, |it, _| it.persistence()),
     ("Stats", true, |it, _| it.stats()),
-    ("Replication", true, |it, _| it.replication()),
+    ("Replication", true, |it, _| {
+        [it.replication(), it.followers()].concat()
+    }),
     ("CPU", true, |_, _| cpu()),
     ("Commandstats", false, |it, _| it.commands()),
     ("Errorstats", true, |it, _| it.errors()),

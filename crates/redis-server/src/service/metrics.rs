@@ -77,6 +77,11 @@ impl Service {
                 store.is_disk_full().into(),
             ),
             (
+                "store_read_only",
+                "1 if the setting `read-only` refuses writes, as after a cut-over.",
+                store.is_read_only().into(),
+            ),
+            (
                 "store_evicts",
                 "1 if the store evicts keys at its quota, 0 if it refuses writes.",
                 evicts.into(),
@@ -133,7 +138,7 @@ impl Service {
         ]
     }
 
-    fn port_metrics(&self) -> [Metric; 12] {
+    fn port_metrics(&self) -> [Metric; 17] {
         let (statistics, hub) = (&self.statistics, &self.hub);
         let commands = statistics.calls().iter().map(|it| it.count).sum();
         [
@@ -156,6 +161,31 @@ impl Service {
                 "redis_blocked_clients",
                 "Connections that wait in a blocking command.",
                 hub.clients.blocked() as u64,
+            ),
+            (
+                "redis_followers",
+                "Real Redis servers that follow this replica.",
+                self.followers.connected() as u64,
+            ),
+            (
+                "redis_follower_buffer_bytes",
+                "Memory of the changes that they haven't acknowledged.",
+                self.followers.used_bytes() as u64,
+            ),
+            (
+                "redis_follower_snapshots_total",
+                "Snapshots that followers have begun to receive.",
+                self.followers.snapshots,
+            ),
+            (
+                "redis_follower_resumptions_total",
+                "Followers that have reconnected, and needed no snapshot.",
+                self.followers.resumed,
+            ),
+            (
+                "redis_follower_drops_total",
+                "Followers that were disconnected, because they lagged or this replica loaded a checkpoint.",
+                self.followers.dropped,
             ),
             (
                 "redis_connections_total",

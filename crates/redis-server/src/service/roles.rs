@@ -5,7 +5,20 @@ use super::{Role, Service};
 use crate::clients::Identity;
 
 impl Service {
-    /// There is no replication stream, so every offset is 0.
+    /// Followers aren't listed as replicas, since clients would read from those.
+    pub(super) fn followers(&self) -> Fields {
+        let mut fields = fields! { "connected_followers": self.followers.connected(), };
+        fields.extend(self.followers.iter().enumerate().map(|(at, it)| {
+            let (ip, port, state, lag) = (it.address.ip(), it.address.port(), it.state(), it.lag());
+            (
+                format!("follower{at}"),
+                format!("ip={ip},port={port},state={state},lag_bytes={lag}"),
+            )
+        }));
+        fields
+    }
+
+    /// The group's replicas have no replication stream, so every offset is 0.
     pub(super) fn replication(&self) -> Fields {
         let topology = &self.topology;
         // Cluster clients read at no replica whose offset is 0.

@@ -88,6 +88,7 @@ fn only_the_forbidden_commands_of_an_overtaken_request_are_refused() {
 fn commands_of_the_replica_itself_meet_the_present_users() {
     for line in [
         "sync",
+        "psync ? -1",
         "monitor",
         "subscribe a",
         "slowlog get",

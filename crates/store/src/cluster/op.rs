@@ -260,6 +260,12 @@ impl Kv {
             Op::Migrate(_) | Op::Import { .. } if space.is_following => {
                 return Err(Reply::refused(FOLLOWS));
             }
+            // Followers may take over the keys at any moment.
+            Op::Migrate(_) | Op::Import { .. } if space.read_only.applies => {
+                return Err(Reply::refused(
+                    "it is read-only: run `electrode config set read-only no` first",
+                ));
+            }
             Op::Propose {
                 name,
                 shard,

@@ -8,7 +8,7 @@ mod deadline_tests;
 mod entry;
 mod expiry;
 mod fields;
-
+mod journal;
 mod key;
 mod markers;
 mod names;
@@ -38,6 +38,7 @@ use databases::Databases;
 pub(crate) use entry::{BulkAfter, Entry, EntryRow, OwnedEntry};
 use expiry::Added;
 pub(crate) use fields::FIELDS_EXPIRED;
+pub(crate) use journal::Step;
 use names::Names;
 pub(crate) use names::first_of_slot;
 use slots::Slots;
@@ -69,6 +70,7 @@ pub(crate) struct Keyspace {
     fallen_in_op: u64,
     /// Whether the internal database has an importer's position.
     pub(crate) is_following: bool,
+    pub(crate) read_only: ReadOnly,
     slots: Slots,
     /// What the present op has done, for those who watch.
     pub(crate) events: Events,
@@ -101,6 +103,20 @@ struct CountsGroups(bool);
 
 impl PartialEq for CountsGroups {
     fn eq(&self, _: &CountsGroups) -> bool {
+        true
+    }
+}
+
+/// The setting `read-only`. It follows from the settings and the op's level, so any two are equal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadOnly {
+    pub(crate) is_set: bool,
+    /// Whether the present op obeys it. A cluster's catalog can bring it to a group of an earlier level.
+    pub(crate) applies: bool,
+}
+
+impl PartialEq for ReadOnly {
+    fn eq(&self, _: &ReadOnly) -> bool {
         true
     }
 }
@@ -158,6 +174,7 @@ impl Keyspace {
         }
         self.counts_packed |= context.level >= crate::level::FINGERPRINTS;
         self.added = Added::default();
+        self.read_only.applies = self.read_only.is_set && context.level >= crate::level::MEASURED;
         self.counts_groups = CountsGroups(context.level >= crate::level::CHAINS);
         if context.restore_floor != 0 && self.table().is_some() {
             self.check_restored(context.restore_floor);
@@ -170,9 +187,15 @@ impl Keyspace {
         self.clocks.is_importing = is_importing;
     }
 
-    /// Whether the present command may not change clients' keys.
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.is_following && !self.clocks.is_importing
+    /// The error if the present command may not change clients' keys.
+    #[inline]
+    pub(crate) fn write_refusal(&self) -> Option<&'static str> {
+        match self.read_only.applies {
+            true => Some(crate::settings::WRITES_REFUSED),
+            false => {
+                (self.is_following && !self.clocks.is_importing).then_some(crate::follow::READ_ONLY)
+            }
+        }
     }
 
     /// Selects a database, up to [`INTERNAL`]. A clone starts with the same one, and then has its own
@@ -227,6 +250,11 @@ impl Keyspace {
 
     pub(crate) fn has_clones(&self) -> bool {
         !self.clones.is_unique()
+    }
+
+    /// It counts as a clone for as long as this exists.
+    pub(crate) fn clone_token(&self) -> triomphe::Arc<()> {
+        self.clones.clone()
     }
 
     /// The bytes that count for the memory limit.
@@ -723,8 +751,10 @@ impl Keyspace {
             return;
         }
         self.changes += 1;
-        let moved = self.replace(one, self.database(other).clone());
-        self.replace(other, moved);
+        if one == 0 || other == 0 {
+            self.recent.cleared(self.changes);
+        }
+        self.databases.swap(one, other);
         self.events.flushed(Some(one));
         self.events.flushed(Some(other));
     }

@@ -34,7 +34,7 @@ pub(crate) use list::{End, List, ListRef};
 pub(crate) use set::{Set, SetRef};
 pub(crate) use short::{LONG_OVERHEAD, SharedOp, ShortBytes};
 pub(crate) use sorted::{Rank, Score, Sorted, SortedRef};
-pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, read};
+pub(crate) use stream::{Consumer, Group, Head, Id, Part, Pending, Stream, Subject, read};
 
 /// A string or an element.
 pub(crate) type Bytes = ShortBytes;

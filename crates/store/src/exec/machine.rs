@@ -295,7 +295,8 @@ impl CoreMachine for Kv {
             let room = quota.footprint.saturating_sub(self.footprint());
             let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
             let may_redirect = self.space.table().is_some_and(|it| !it.serves_all());
-            if quota.is_disk_full || self.space.is_following || may_redirect {
+            let is_read_only = self.space.is_following || self.space.read_only.is_set;
+            if quota.is_disk_full || is_read_only || may_redirect {
                 0
             } else {
                 by_bytes.min(by_memory)
@@ -366,6 +367,7 @@ impl Kv {
     /// Takes the state of a fork, as if this store had executed its ops.
     pub fn adopt(&mut self, mut fork: Kv) {
         std::mem::swap(&mut self.space, &mut fork.space);
+        self.space.inherit(&mut fork.space);
         self.history.adopt(std::mem::take(&mut fork.history));
         self.created.append(&fork.created);
         self.stopwatch.append(&mut fork.stopwatch);
@@ -492,7 +494,7 @@ impl Kv {
         if let Some(result) = self.look(op, budget, &joined) {
             return then(result);
         }
-        if self.space.is_read_only() {
+        if self.space.write_refusal().is_some() {
             return then(KvResult::Full);
         }
         self.space.events.begin_command(match op {
@@ -564,7 +566,7 @@ impl Kv {
         } else {
             &txn.failure
         };
-        if self.space.is_read_only() && !branch.iter().all(KvOp::is_read) {
+        if self.space.write_refusal().is_some() && !branch.iter().all(KvOp::is_read) {
             return KvResult::Full.encode();
         }
         let mut bytes = put(&branch.len(), put(&succeeded, vec![TXN_RESULT]));

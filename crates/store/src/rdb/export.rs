@@ -161,7 +161,7 @@ impl Kv {
             VERSION
         };
         let mut file = File::begin(out, version)?;
-        file.slots = self.cluster().map(|it| it.map.slots_of(it.shard));
+        file.slots = self.space.own_slots();
         file.entries(&self.space, what.pattern)?;
         file.finish()
     }

@@ -206,7 +206,7 @@ fn nodes(stream: &Stream, entries: Range<usize>) -> Vec<Range<usize>> {
 }
 
 /// An entry's names and values, in turn.
-fn fields(entry: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn fields(entry: &[u8]) -> Vec<&[u8]> {
     let answers = Answers::decode(entry, 1).expect("an entry is an answer");
     let bulk = |answer| match answer {
         Answer::Bulk(bytes) => Some(bytes),

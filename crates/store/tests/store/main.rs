@@ -4,6 +4,7 @@ mod any_machine;
 mod changes;
 mod clocks;
 mod commands;
+mod delta;
 mod events;
 mod field_expiry;
 mod follow;

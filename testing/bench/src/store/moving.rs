@@ -16,7 +16,7 @@ use crate::Options;
 use crate::table::{Cell, Table};
 
 /// The pipeline of each of 50 connections, and the bytes of a value.
-const LOADS: [(usize, usize); 4] = [(1, 64), (16, 64), (1, 1 << 10), (1, 16 << 10)];
+pub(super) const LOADS: [(usize, usize); 4] = [(1, 64), (16, 64), (1, 1 << 10), (1, 16 << 10)];
 
 /// The keys that a load writes.
 const WRITTEN: usize = 2048;
@@ -50,7 +50,7 @@ fn output_of(mut command: Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-fn table(setting: String, columns: &[&'static str], rows: Vec<Vec<Cell>>) -> Table {
+pub(super) fn table(setting: String, columns: &[&'static str], rows: Vec<Vec<Cell>>) -> Table {
     Table {
         setting,
         columns: columns.to_vec(),

@@ -208,7 +208,7 @@ fn tls_flags(directory: &TempDir) -> Result<String> {
 pub(super) struct Servers {
     pub(super) setup: Setup,
     /// Where clients connect, the primary first.
-    addresses: Vec<SocketAddr>,
+    pub(super) addresses: Vec<SocketAddr>,
     client: Host,
     /// The servers' hosts, by index.
     hosts: Vec<Host>,

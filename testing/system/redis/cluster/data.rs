@@ -8,8 +8,10 @@ use electrode_lab::{TestGroup, wait_until};
 
 use super::harness::{Cluster, ask, configure, error_of, lines, stopped, wait_shown};
 use crate::Running;
+use crate::redis::followers::{cut_over, follow, follower};
 use crate::redis::harness::Group;
-use crate::redis::source::{LIBRARY, expect};
+use crate::redis::source::{DEBIAN, LIBRARY, call, expect};
+use crate::setup::RESP_PORT;
 
 pub(super) const KEYS: u32 = 300;
 
@@ -282,5 +284,39 @@ fn a_restored_copy_sends_nothing_to_the_addresses_of_its_original() {
             socket.recv(&mut [0; 64]).is_err(),
             "{socket:?} got a request"
         );
+    }
+}
+
+#[test]
+fn the_followers_of_shards_see_slots_move_and_a_cut_over_needs_all_of_them() {
+    let cluster = Cluster::start(&["", ""], &[]);
+    let Some((first, second)) =
+        follower(&cluster[0], DEBIAN, 0).zip(follower(&cluster[1], DEBIAN, 0))
+    else {
+        return;
+    };
+    let mut client = cluster.client();
+    (0..KEYS).for_each(|it| client.call::<()>(&format!("set key:{it} {it}")));
+    let mut copies = [first.connect(), second.connect()];
+    for (redis, group) in copies.iter_mut().zip(cluster.iter()) {
+        follow(redis, group, 1, RESP_PORT);
+    }
+    cluster.expect_move(0, 1, 2000..=8191);
+    cluster.expect_move(1, 0, 8000..=9000);
+    cut_over(
+        &cluster[0],
+        &[&first],
+        "120",
+        1,
+        "no follower has slot 2000",
+    );
+    client.call::<()>("set key:0 0");
+    cut_over(&cluster[0], &[&first, &second], "120", 0, "read-only");
+    for (redis, group) in copies.iter_mut().zip(cluster.iter()) {
+        let [mut theirs, mut ours] = [call::<Vec<String>>(redis, "keys *"), ask(group, "keys *")];
+        theirs.sort();
+        ours.sort();
+        assert!(theirs == ours && ours.len() > 10, "{theirs:?} {ours:?}");
+        assert_eq!(group.metric(1, "redis_follower_snapshots_total"), Some(1));
     }
 }

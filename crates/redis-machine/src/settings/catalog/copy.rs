@@ -6,7 +6,7 @@ use electrode_store::Kv;
 use electrode_store::cluster::{Cluster, Standing};
 use electrode_store::pipeline::put;
 use electrode_store::rdb::libraries::KEY as CODES;
-use electrode_store::settings::{KEY, USERS};
+use electrode_store::settings::{KEY, READ_ONLY, USERS};
 use electrode_store::users::LINES;
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +25,13 @@ pub(in crate::settings) const TAG: u8 = 0xfc;
 
 /// The catalog's fields of the settings, also those that are absent.
 pub(super) fn fields(store: &Kv) -> BTreeMap<String, Option<&str>> {
-    let given = SETTINGS.iter().map(|setting| setting.name).chain([SHARDS]);
+    // Until it is set, the catalog has the same fields as in 0.5.0.
+    let is_listed = |name: &&str| *name != READ_ONLY || store.setting(READ_ONLY).is_some();
+    let given = SETTINGS
+        .iter()
+        .map(|setting| setting.name)
+        .filter(is_listed)
+        .chain([SHARDS]);
     let names = given
         .flat_map(|name| [name.to_owned(), last_given(name)])
         .chain(LIMITS.map(shared_limit))

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use super::INTERNAL;
 use super::database::{Database, forget_version};
 use super::entry::{BulkAfter, Entry, OwnedEntry};
+use super::journal::{Journal, Step};
 use super::markers::Markers;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::tree::TreePath;
@@ -23,6 +24,7 @@ pub(super) struct Databases {
     /// A bit for each database that may have keys.
     written: u32,
     undo: UndoLog,
+    pub(super) journal: Journal,
 }
 
 /// What leads back to the start of a transaction. A clone has none.
@@ -134,6 +136,9 @@ impl Databases {
                 if self.undo.since.is_some() {
                     self.record(db, (*entry.key.whole()).into(), None);
                 }
+                if self.journal.0.is_some() {
+                    self.note_key(db, (*entry.key.whole()).into(), None);
+                }
                 self.get_mut(db).insert(place, bulk, entry);
             }
         }
@@ -165,7 +170,16 @@ impl Databases {
     /// Replaces a whole database, and returns the old one.
     pub(super) fn replace(&mut self, db: u8, database: Database) -> Database {
         self.record_all();
+        let pair = |it: &Databases| Box::new([it.get(db).clone(), database.clone()]);
+        self.note(|it| Some(Step::Database(db, pair(it))));
         std::mem::replace(self.get_mut(db), database)
+    }
+
+    pub(super) fn swap(&mut self, one: u8, other: u8) {
+        self.record_all();
+        self.note(|_| Some(Step::Swap(one, other)));
+        let moved = std::mem::take(self.get_mut(one));
+        *self.get_mut(one) = std::mem::replace(self.get_mut(other), moved);
     }
 
     /// As [`Database::reorder`], for database 0.
@@ -176,6 +190,9 @@ impl Databases {
 
     #[inline]
     fn record_at(&mut self, db: u8, place: &TreePath) {
+        if self.journal.0.is_some() {
+            self.note_at(db, place);
+        }
         if let Some(since) = self.undo.since {
             let entry = self.get(db).entries().item(place);
             // A later version was made by this transaction, so the key is in the log.
@@ -219,9 +236,7 @@ impl Databases {
     /// Undoes them.
     pub(super) fn roll_back(&mut self, bulk: BulkAfter) {
         let UndoLog { keys, snapshot, .. } = std::mem::take(&mut self.undo);
-        if let Some(snapshot) = snapshot {
-            std::mem::replace(self, *snapshot).discard();
-        }
+        let undone = snapshot.map(|snapshot| std::mem::replace(self, *snapshot));
         for (db, key, earlier) in keys.into_iter().rev() {
             let database = self.get_mut(db);
             if let Ok(place) = database.place(&key) {
@@ -230,6 +245,11 @@ impl Databases {
             if let (Some(entry), Err(place)) = (earlier, database.place(&key)) {
                 database.insert(&place, bulk, entry.view());
             }
+        }
+        // Without a snapshot, the journal still has these keys' earlier entries.
+        if let Some(mut undone) = undone {
+            self.inherit(&mut undone);
+            undone.discard();
         }
     }
 

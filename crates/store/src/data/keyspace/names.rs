@@ -312,7 +312,7 @@ pub(crate) struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    pub(super) fn is_by_slots(self) -> bool {
+    pub(crate) fn is_by_slots(self) -> bool {
         self.index.by_slots
     }
 

@@ -32,6 +32,7 @@ impl Keyspace {
             fallen_in_op,
             added,
             is_following,
+            read_only: _,
             slots,
             events,
             recent: _,

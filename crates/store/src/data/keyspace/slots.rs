@@ -88,8 +88,10 @@ impl Keyspace {
                 space.remove(FRAGMENTS);
             }
         });
+        let before = self.own_slots();
         self.order_by_slots(cluster.is_some());
         self.follow_cluster(cluster);
+        self.note_slots(before.as_ref());
     }
 
     /// Reads the stored state.

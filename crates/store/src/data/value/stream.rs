@@ -15,7 +15,7 @@ use crate::data::element::Element;
 use crate::data::tree::{SortKey, Tree, TreePath};
 use crate::pipeline::{put, take};
 
-pub(crate) use parts::Part;
+pub(crate) use parts::{Part, Subject};
 use parts::{PartRow, Stored, Templates, digest_of, stored_key};
 
 /// An entry's ID: a time in milliseconds, and a number among the entries of that time.

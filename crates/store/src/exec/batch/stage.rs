@@ -159,10 +159,10 @@ impl Stage {
         (self.quota).is_some_and(|quota| quota.is_reached(&self.space))
     }
 
-    /// Whether the store follows another server, and the present unit isn't the importer's.
+    /// The error if the present unit may not write: the group is read-only, or follows another server.
     #[must_use]
-    pub fn is_read_only(&self) -> bool {
-        self.space.is_read_only()
+    pub fn write_refusal(&self) -> Option<&'static str> {
+        self.space.write_refusal()
     }
 
     /// Whether the group is in a cluster.

@@ -233,7 +233,33 @@ pub(super) fn digest_of(key: &[u8], value: &[u8]) -> u64 {
     hash_pair(hash_of(key), value)
 }
 
+/// What a part stands for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subject<'a> {
+    Entry(Id),
+    Group(&'a [u8]),
+    /// With its group first.
+    Consumer(&'a [u8], &'a [u8]),
+    Pending(&'a [u8], Id),
+}
+
 impl<'a> Part<'a> {
+    /// `None` for the head, and for the second order of the pending entries.
+    pub(crate) fn subject(self) -> Option<Subject<'a>> {
+        let (kind, rest) = self.stored.key.split_first()?;
+        let in_group = || {
+            let (length, names) = rest.split_first_chunk()?;
+            names.split_at_checked(u32::from_be_bytes(*length) as usize)
+        };
+        match *kind {
+            keys::ENTRY => Some(Subject::Entry(self.id())),
+            keys::GROUP => Some(Subject::Group(rest)),
+            keys::CONSUMER => in_group().map(|(group, name)| Subject::Consumer(group, name)),
+            keys::PENDING => in_group().map(|(group, _)| Subject::Pending(group, self.id())),
+            _ => None,
+        }
+    }
+
     /// Whether a part can have this key.
     pub(crate) fn may_have(key: &[u8]) -> bool {
         match key {
