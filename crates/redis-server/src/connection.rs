@@ -22,6 +22,7 @@ mod monitor;
 mod moves;
 mod routing;
 mod sentinel;
+mod subscribing;
 mod sync;
 mod tracking;
 mod transaction;
@@ -121,6 +122,8 @@ pub(crate) struct Connection {
     /// A command that waits for an element. Those after it wait for its answer.
     blocked: Option<Box<Blocked>>,
     subscriptions: Subscriptions,
+    /// Its entries in [`Hub::subscribing`](crate::pubsub::Hub::subscribing).
+    awaited_channels: Vec<Vec<u8>>,
     caching: Caching,
     replies: Replies,
     /// Whether its reads don't count as uses of their keys.
@@ -199,6 +202,7 @@ impl Connection {
             rest: None,
             blocked: None,
             subscriptions: Subscriptions::default(),
+            awaited_channels: Vec::new(),
             caching: Caching::default(),
             replies: Replies::default(),
             no_touch: false,
@@ -344,7 +348,7 @@ impl Connection {
 
     /// Whether it takes more input although it waits for the group.
     pub(crate) fn reads_ahead(&self) -> bool {
-        self.chain.wants_input
+        self.chain.wants_input || self.looks_for_subscriptions()
     }
 
     pub(crate) fn is_gathering(&self) -> bool {
@@ -676,9 +680,7 @@ impl Connection {
         self.stop_tracking(service);
         self.stop_monitoring(service);
         self.stop_following(service);
-        if let Some(Purpose::Barrier(command, calls)) = &self.purpose {
-            self.stop_subscribing(service, command, calls);
-        }
+        self.set_awaited_channels(service, Vec::new());
         self.stop_waiting(service, true);
         let hub = &mut service.hub;
         hub.clients.remove(self.client.id);

@@ -52,10 +52,6 @@ impl Connection {
         self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
         let mut calls = vec![call];
         self.gather_subscriptions(service, command, &mut calls);
-        service
-            .hub
-            .subscribing
-            .extend(self.channels_in(command, &calls));
         self.request.kind = request::Kind::Barrier;
         self.ask(service, Purpose::Barrier(command, calls));
     }
@@ -68,7 +64,6 @@ impl Connection {
         outcome: Outcome<'_>,
     ) {
         service.hub.pending.remove(&self.client.id);
-        self.stop_subscribing(service, command, calls);
         // Messages from before that place come first.
         self.deliver(service, usize::MAX);
         self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });

@@ -103,29 +103,6 @@ impl Connection {
         }
     }
 
-    /// The entries of these calls in [`Hub::subscribing`](crate::pubsub::Hub::subscribing).
-    pub(super) fn channels_in(&self, command: &Command, calls: &[Call]) -> Vec<(Vec<u8>, u64)> {
-        let calls = calls
-            .iter()
-            .filter(|_| command.flags.contains(Flags::SUBSCRIBES));
-        let names = calls.flat_map(|call| call.words().into_iter().skip(1));
-        names
-            .take(AT_ONCE)
-            .map(|name| (name.to_vec(), self.client.id))
-            .collect()
-    }
-
-    pub(super) fn stop_subscribing(
-        &self,
-        service: &mut Service,
-        command: &Command,
-        calls: &[Call],
-    ) {
-        for entry in self.channels_in(command, calls) {
-            service.hub.subscribing.remove(&entry);
-        }
-    }
-
     /// Adds the calls of the same command that have arrived behind the first, so that a pipeline of them needs one op.
     pub(super) fn gather_subscriptions(
         &mut self,

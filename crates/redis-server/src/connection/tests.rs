@@ -661,7 +661,8 @@ fn no_call_causes_a_panic_and_every_one_has_an_answer() {
                     continue;
                 }
                 let answer = lab.say(&connection, call.as_bytes());
-                let waits = command.flags.contains(Flags::BLOCKING) || command.name == "sync";
+                let waits = command.flags.contains(Flags::BLOCKING)
+                    || ["sync", "psync", "wait", "waitaof"].contains(&command.name);
                 assert!(waits || !answer.is_empty(), "{call:?}");
                 at += 1;
             }

@@ -23,8 +23,7 @@ pub(super) struct Conditions {
     are_disks_full: bool,
     /// Whether the connection has sent READONLY, and this replica's store is recent enough for it.
     may_lag: bool,
-    /// Whether the request names a key while a subscription to a channel of that name is under way. Celery subscribes and
-    /// then reads its result on another connection, without waiting. An earlier read would miss both value and message.
+    /// Whether the request names a key to whose channel a client is subscribing (`connection/subscribing.rs`).
     follows_subscription: bool,
 }
 
@@ -80,9 +79,11 @@ fn route(request: &Request, conditions: &Conditions) -> Route {
     {
         return Route::Refuse { first };
     }
-    if request.is_local() && conditions.may_lag {
+    if request.is_local() && conditions.follows_subscription {
+        Route::Hold(NOT_READY)
+    } else if request.is_local() && conditions.may_lag {
         Route::ReadLagging
-    } else if request.is_local() && conditions.is_normal && !conditions.follows_subscription {
+    } else if request.is_local() && conditions.is_normal {
         Route::Read
     } else if request.marks.contains(Marks::LONG) || request.bytes() > MAX_PIPELINE_BYTES / 2 {
         Route::Log(Lane::Alone)
@@ -115,7 +116,9 @@ impl RedisServer {
             has_backup_leases: self.service.machine.has_backup_leases(),
             are_disks_full: self.are_disks_full(),
             may_lag: self.may_read_lagging(slot.connection.recency),
+            // Subscriptions to a popular name may never cease.
             follows_subscription: !self.service.hub.subscribing.is_empty()
+                && self.now() < slot.connection.request.since.plus(self.service.span(1))
                 && self.names_pending_channel(&slot.connection.request),
         };
         let connection = &mut self.slots.get_mut(&id).expect("it was found").connection;

@@ -191,6 +191,7 @@ impl Slot {
             }
             step = self.connection.advance(service, false);
         }
+        self.connection.note_awaited_channels(service);
         // The answers to MULTI and the queued commands leave together with that to EXEC.
         let waits = !std::mem::take(&mut self.connection.has_new_replies)
             && step == Step::Ask

@@ -244,6 +244,11 @@ impl Parser {
         self.input.len() - self.at
     }
 
+    /// Those bytes.
+    pub(crate) fn rest(&self) -> &[u8] {
+        &self.input[self.at..]
+    }
+
     /// The arguments of the command that [`Parser::advance`] found last, its name first.
     pub fn arguments(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         let input = &self.input;

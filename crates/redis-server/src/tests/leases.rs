@@ -51,21 +51,19 @@ fn a_client_that_caches_waits_for_all_writes() {
 }
 
 #[test]
-fn a_read_is_ordered_behind_a_subscription_to_its_key_that_has_arrived_before_it() {
+fn a_read_waits_for_a_subscription_to_its_key_that_has_arrived_before_it() {
     let mut lab = Lab::new("");
-    for (key, is_in_log) in [("other", false), ("result", true)] {
-        let [listener, reader] = [(); 2].map(|()| lab.connect());
-        lab.settle();
-        listener.send(b"subscribe result\r\n");
-        assert_eq!(
-            lab.say(&reader, format!("get {key}\r\n").as_bytes()),
-            "$-1 "
-        );
-        assert_eq!(
-            lab.sent.windows(3).any(|it| it == b"get"),
-            is_in_log,
-            "{key}"
-        );
-        assert!(lab.server.service().hub.subscribing.is_empty());
-    }
+    let [listener, reader] = [(); 2].map(|()| lab.connect());
+    lab.say(&listener, b"subscribe earlier\r\n");
+    let (last_op, elapsed) = (OpNumber(0), 1);
+    (lab.lease, lab.is_broken) = (Some(Leased { last_op, elapsed }), true);
+    lab.say(&listener, b"unsubscribe earlier\r\n");
+    lab.say(&listener, b"subscribe result\r\n");
+    assert_eq!(lab.say(&reader, b"get other\r\n"), "$-1 ");
+    assert_eq!(lab.say(&reader, b"get result\r\n"), "");
+    lab.is_broken = false;
+    (0..20).for_each(|_| lab.wait(10));
+    assert!(lab.say(&listener, b"").contains("result"));
+    assert_eq!(lab.say(&reader, b""), "$-1 ");
+    assert!(lab.server.service().hub.subscribing.is_empty());
 }
