@@ -13,16 +13,13 @@ use crate::Options;
 use crate::table::{Cell, Table};
 
 /// Writes a key at the group, and returns the time until the follower has it.
-fn lag(ours: &Servers, follower: &Servers, round: usize) -> Result<Duration> {
-    let value = format!("round-{round}-{:?}", Instant::now()).replace(' ', "");
-    ours.write([format!("SET marker {value}")].into_iter(), 1)?;
+fn lag(ours: &Servers, follower: &Servers) -> Result<Duration> {
+    let key = format!("marker:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
+    ours.write([format!("SET {key} 1")].into_iter(), 1)?;
     let written = Instant::now();
-    while !follower
-        .ask(0, "GET marker")
-        .is_ok_and(|it| it.contains(&value))
-    {
+    while follower.ask(0, &format!("EXISTS {key}"))? != ":1" {
         ensure!(
-            written.elapsed().as_secs() < 120,
+            written.elapsed().as_secs() < 60,
             "the follower doesn't catch up"
         );
         thread::sleep(Duration::from_millis(1));
@@ -37,17 +34,17 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         .map(|it| it.filled(KEYS))
         .transpose()?;
     let rounds = options.rounds(5);
-    let run = |servers: &Servers, (pipeline, bytes), round, follows: bool| {
+    let run = |servers: &Servers, (pipeline, bytes), follows: bool| {
         let follower = follows.then(|| servers.source()).transpose()?;
         if let Some(follower) = &follower {
             let master = servers.addresses[usize::from(servers.setup == Setup::Ours)];
             follower.ask(0, &format!("REPLICAOF {} {}", master.ip(), master.port()))?;
-            lag(servers, follower, round)?;
+            lag(servers, follower)?;
         }
         let load = servers.load_with(Work::Set, (50, pipeline), false, (KEYS, bytes))?;
         thread::sleep(options.seconds(3));
         let rate = load.end()?.rate() * pipeline as f64;
-        let lag = follower.map(|it| lag(servers, &it, round)).transpose()?;
+        let lag = follower.map(|it| lag(servers, &it)).transpose()?;
         anyhow::Ok((rate, lag.unwrap_or_default().as_secs_f64() * 1e3))
     };
     let mut rows = Vec::new();
@@ -56,11 +53,10 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
         .filter(|it| options.row.is_empty() || options.row.contains(&it.0))
     {
         let mut samples: [Vec<(f64, f64)>; 4] = Default::default();
-        for round in 0..rounds {
+        for _ in 0..rounds {
             for (side, servers) in [&ours].into_iter().chain(&peer).enumerate() {
                 for follows in [false, true] {
-                    samples[2 * side + usize::from(follows)]
-                        .push(run(servers, load, round, follows)?);
+                    samples[2 * side + usize::from(follows)].push(run(servers, load, follows)?);
                 }
             }
         }
