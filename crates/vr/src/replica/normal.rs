@@ -396,6 +396,10 @@ impl Replica<'_> {
                 self.extend_lease(decided.first_sent);
             }
         }
+        // Those flights have kept the log, and one acknowledgement may decide all that a new primary has inherited.
+        if self.commit.0 - self.log.base().0 > self.config.limits.executed_ops() {
+            self.trim_log();
+        }
         self.primary.sent_to = self.primary.sent_to.max(self.commit);
         self.announce_to_holders();
     }

@@ -492,6 +492,30 @@ fn a_primary_keeps_the_log_for_a_backup_that_is_away_up_to_a_bound() {
 }
 
 #[test]
+fn a_new_primary_trims_its_log_when_one_acknowledgement_decides_all_that_it_inherited() {
+    let mut config = config(3, 1);
+    (config.limits.checkpoint_ops, config.limits.window) = (1, 128);
+    let (bound, mut primary) = (config.limits.executed_ops(), Bench::normal(config));
+    let log: Vec<_> = (1..=2 * bound)
+        .map(|number| entry(1, number, "x"))
+        .collect();
+    for (first, entry) in (1..).zip(&log) {
+        primary.hear(
+            0,
+            Message::Prepare(prepare(0, first, 0, vec![entry.clone()])),
+        );
+    }
+    primary.now = primary.now.plus(200 * MS);
+    primary.vote(2, 1);
+    primary.hear(2, do_view_change(1, 0, 0, &log));
+    assert_eq!(primary.shows().op, OpNumber(2 * bound));
+    primary.flush();
+    primary.hear(2, prepare_ok(1, 2 * bound, 2 * bound));
+    assert_eq!(primary.shows().commit, OpNumber(2 * bound));
+    assert!(primary.shows().log_entries as u64 <= bound);
+}
+
+#[test]
 fn old_entries_are_dropped_unless_a_backup_lacks_them() {
     let mut config = config(3, 0);
     config.limits.checkpoint_bytes = 64_000;
