@@ -9,7 +9,8 @@ use electrode_journal::sources::{Fetched, Sources};
 use electrode_replica::query::ask_group;
 use electrode_replica::saved::{group_of, now};
 use electrode_vr::{
-    GroupId, GroupReply, LogEnd, LogReply, Nonce, OpNumber, Time, Token, UnixTime, Wish,
+    GroupId, GroupReply, LogEnd, LogReply, Nonce, OpNumber, RequestNumber, Time, Token, UnixTime,
+    Wish,
 };
 
 use super::access::Access;
@@ -22,8 +23,10 @@ pub(super) struct OtherGroup(pub(super) u64, pub(super) u64);
 
 struct Replica {
     address: SocketAddr,
-    /// The token of its last request, and when that was sent.
+    /// The token of its last request, and when the first one with that number was sent.
     asked: Option<(Token, UnixTime)>,
+    /// It grows with each reply, so that a late or duplicated reply can't count for a later time.
+    number: u64,
 }
 
 pub(super) struct Replicas {
@@ -66,6 +69,7 @@ impl Replicas {
         let all = addresses.map(|address| Replica {
             address,
             asked: None,
+            number: 1,
         });
         let all: Vec<_> = all.filter(|it| it.address.port() != 0).collect();
         Ok(Some(Replicas {
@@ -122,10 +126,12 @@ impl Replicas {
                 durable,
                 after,
             };
-            let token = self.socket.send(&wish, replica.address);
-            // A late reply to the same request must not count for a later time.
-            let earlier = replica.asked.filter(|it| it.0 == token);
-            replica.asked = earlier.or(Some((token, now())));
+            let since = replica.asked.map_or_else(now, |it| it.1);
+            let number = RequestNumber(replica.number);
+            replica.asked = Some((
+                self.socket.send_numbered(&wish, number, replica.address),
+                since,
+            ));
         }
         let until = self.begun + Duration::from_nanos(round.until.0);
         while let Some(reply) = self.socket.receive(until)? {
@@ -144,6 +150,7 @@ impl Replicas {
             return None;
         };
         let asked = self.all[at].asked.take_if(|it| it.0 == reply.token);
+        self.all[at].number += u64::from(asked.is_some());
         self.marks.extend(log.primary_op.zip(asked.map(|it| it.1)));
         Some((at, log))
     }

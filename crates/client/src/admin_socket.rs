@@ -55,11 +55,16 @@ impl AdminSocket {
 
     /// Sends a request once, and returns its token.
     pub fn send(&mut self, wish: &Wish, to: SocketAddr) -> Token {
-        let token = self.token_of(wish);
+        self.send_numbered(wish, REQUEST, to)
+    }
+
+    /// The same with a number, which gives a repeated request another token.
+    pub fn send_numbered(&mut self, wish: &Wish, request: RequestNumber, to: SocketAddr) -> Token {
+        let token = proof(&self.key, self.group, request, &wish.encode());
         let question = Question {
             client: ClientId::GROUP,
             token,
-            request: REQUEST,
+            request,
         };
         let envelope = Envelope::of_client(self.group);
         let mut message = Vec::new();

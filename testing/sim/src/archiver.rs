@@ -34,8 +34,9 @@ type Datagrams = Vec<(SocketAddr, Vec<u8>)>;
 struct Replica {
     address: SocketAddr,
     cookie: Cookie,
-    /// The token of its last request, and when that was first sent.
+    /// The token of its last request, and when the first one with that number was sent.
     asked: Option<(Token, u64)>,
+    number: u64,
 }
 
 #[derive(Debug)]
@@ -64,6 +65,7 @@ impl Archiver {
             address: plan.layout.address(Host::Replica(node)),
             cookie: Cookie(0),
             asked: None,
+            number: 1,
         };
         Archiver {
             sources: Sources::new(plan.replicas, Time(0)),
@@ -129,7 +131,7 @@ impl Archiver {
                 after,
             }
             .encode(),
-            RequestNumber(1),
+            RequestNumber(self.replicas[at].number),
         );
         let question = Question {
             client: ClientId::GROUP,
@@ -137,8 +139,7 @@ impl Archiver {
             request,
         };
         let (replica, mut bytes) = (&mut self.replicas[at], Vec::new());
-        let earlier = replica.asked.filter(|it| it.0 == question.token);
-        replica.asked = earlier.or(Some((question.token, now)));
+        replica.asked = Some((question.token, replica.asked.map_or(now, |it| it.1)));
         encode_request(&ENVELOPE, question, replica.cookie, &op, &mut bytes);
         (replica.address, bytes)
     }
@@ -163,6 +164,7 @@ impl Archiver {
             return Ok(());
         };
         let asked = self.replicas[at].asked.take_if(|it| it.0 == token);
+        self.replicas[at].number += u64::from(asked.is_some());
         if let Some((op, (_, asked))) = reply.primary_op.zip(asked) {
             let claimed = asked.saturating_sub(DEPOSED_MS * MS);
             if let Some((time, commit)) =
