@@ -41,6 +41,8 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     if let Some(leader) = world.leader()
         && world.plan.programs[leader].prepare_ok
         && !world.plan.mute
+        // A backup on a bad path asks for a new view, and the other one agrees once it has no heartbeat either.
+        && world.plan.bad_path.is_none_or(|(from, _)| from != leader)
     {
         world.ask_about_other_views(leader);
         stands_still(world, &[leader], 5 * timing.view_change)?;
