@@ -76,7 +76,11 @@ impl Running {
     /// Waits until it exits, and returns its exit code.
     #[track_caller]
     fn wait(&mut self) -> Option<i32> {
-        electrode_lab::wait_for("a process's exit", || self.0.try_wait().unwrap()).code()
+        let status = electrode_lab::wait_for("a process's exit", || self.0.try_wait().unwrap());
+        if status.code().is_none() {
+            println!("process {} ended by {status}", self.0.id());
+        }
+        status.code()
     }
 }
 
