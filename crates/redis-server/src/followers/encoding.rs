@@ -16,7 +16,7 @@ const UNASKED_BYTES: usize = 256 << 10;
 const ASK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
 /// The thread waits for so long for room in the buffer. It holds old values meanwhile.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Work {
@@ -58,7 +58,7 @@ impl Write for Sink {
                 .take_leaving_a_quarter(bytes.len() + size_of::<(u64, Encoded)>())
             {
                 Some(lease) => break lease,
-                None if begun.elapsed() > PATIENCE => {
+                None if begun.elapsed() > ROOM_TIMEOUT => {
                     return Err(ErrorKind::OutOfMemory.into());
                 }
                 None => thread::sleep(Duration::from_millis(1)),

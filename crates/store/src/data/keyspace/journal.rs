@@ -21,7 +21,7 @@ pub(crate) enum Step {
     Slots(Option<Ranges>, Box<Database>),
 }
 
-/// `None` while nothing is recorded. A clone has none, so whoever replaces the state ends the record.
+/// `None` while nothing is recorded. A clone has none, so replacing the state ends the record.
 #[derive(Debug, Default)]
 pub(super) struct Journal(pub(super) Option<Box<Record>>);
 
