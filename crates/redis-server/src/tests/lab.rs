@@ -79,6 +79,8 @@ impl Lab {
     pub(crate) fn of(settings: Settings, machine: Machine, level: u32) -> Lab {
         let mut epoch = Epoch::first(["a", "b", "c"]);
         epoch.levels = vec![(OpNumber(0), level)];
+        // The clock of long scripts stands still, so a slow machine doesn't end them.
+        machine.set_thread_clock(std::time::Duration::default);
         let mut lab = Lab {
             server: RedisServer::new(settings, machine.clone(), [1, 2, 3]),
             machine,

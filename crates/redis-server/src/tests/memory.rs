@@ -203,7 +203,6 @@ fn info_and_the_metrics_show_a_full_store_at_whichever_limit_refuses() {
 #[test]
 fn the_values_of_a_script_may_use_the_room_of_the_store_and_its_writes_may_not() {
     let (mut lab, client) = limited(level::LATEST);
-    lab.say(&client, b"config set busy-reply-threshold 60000\r\n");
     // Each round takes 1 MiB. The clients' budget is 74 MiB.
     let mut run = |rounds: &str, round: &str| {
         let script = format!(

@@ -11,6 +11,14 @@ pub(super) fn lab(users: &str) -> Lab {
     lab
 }
 
+/// The same where the time limit of scripts applies.
+fn timed_lab() -> Lab {
+    let lab = lab("");
+    lab.machine
+        .set_thread_clock(|| std::time::UNIX_EPOCH.elapsed().unwrap());
+    lab
+}
+
 /// Runs a script, and returns its answer as RESP2.
 fn run(name: &str, text: &str, arguments: &[&str]) -> String {
     let mut lab = lab("");
@@ -118,24 +126,25 @@ fn compiled_chunks_are_refused() {
 }
 
 #[test]
+fn a_script_cannot_catch_its_time_limit() {
+    for text in [
+        "while true do pcall(function() while true do end end) end",
+        "return string.find(string.rep('a', 9999), '.-.-.-.-b')",
+        "local function spin() while true do end end while true do xpcall(spin, spin) end",
+    ] {
+        let mut lab = timed_lab();
+        let answer = lab.say(&lab.connect(), &command(&["eval", text, "0"]));
+        assert!(answer.starts_with("-BUSY "), "{text}: {answer}");
+    }
+}
+
+#[test]
 fn a_script_has_limits_that_it_cannot_catch() {
     for (text, part) in [
-        (
-            "while true do pcall(function() while true do end end) end",
-            "-BUSY ",
-        ),
         ("return string.rep('x', 1e9)", "memory"),
         (
             "local t = {} while true do t[#t + 1] = string.rep('x', 2^20) .. #t end",
-            "changed nothing",
-        ),
-        (
-            "return string.find(string.rep('a', 9999), '.-.-.-.-b')",
-            "-BUSY ",
-        ),
-        (
-            "local function spin() while true do end end while true do xpcall(spin, spin) end",
-            "-BUSY ",
+            "memory",
         ),
         (
             "return string.gsub(string.rep('a', 1e5), '.+', string.rep('%0', 1e5))",
@@ -186,7 +195,7 @@ fn a_script_that_is_ended_changes_nothing_and_one_that_fails_stays_where_it_was(
         ("return redis.call('incr', 'l')", 1),
     ] {
         let text = format!("redis.call('set', 'a', 1) {rest}");
-        let mut lab = lab("");
+        let mut lab = timed_lab();
         let input = [
             &b"incr n\r\n"[..],
             &command(&["eval", &text, "0"]),
