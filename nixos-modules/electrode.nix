@@ -505,10 +505,12 @@ in
       type = command.settingsType;
       default = { };
       example = {
-        busy-poll = true;
+        io-threads = "auto";
         resp-master-name = "shop";
       };
-      description = command.settingsDescription "replica";
+      description =
+        command.settingsDescription "replica"
+        + " With a Redis port and four cores or more, set `io-threads = \"auto\"`.";
     };
 
     extraArguments = lib.mkOption {

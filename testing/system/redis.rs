@@ -15,6 +15,7 @@ mod footprint;
 pub(crate) mod harness;
 mod hostility;
 mod import;
+mod io_threads;
 mod jobs;
 mod leases;
 mod listeners;

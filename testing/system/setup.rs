@@ -173,6 +173,11 @@ pub(crate) fn flags(host: Option<IpAddr>, given: &[String]) -> Vec<String> {
     if is_small && Setup::current() == Setup::FullVolatile {
         flags.push("--maxmemory-policy=volatile-lru".into());
     }
+    match Setup::current() {
+        Setup::OneThread => flags.push("--io-threads=1".into()),
+        Setup::FourThreads => flags.push("--io-threads=4".into()),
+        _ => {}
+    }
     let adapt = |flag: String| match flag.split('=').next().unwrap() {
         name if is_given(given, name) => None,
         "--resp" => Some(format!("--resp={}", address(RESP_PORT))),
@@ -227,6 +232,8 @@ pub(crate) fn environment(directory: &Path) -> Vec<(&'static str, PathBuf)> {
     let mut all = vec![
         ("CREDENTIALS_DIRECTORY", credentials(directory)),
         ("TMPDIR", directory.to_owned()),
+        // It concerns only replicas with `--io-threads`.
+        ("ELECTRODE_TEST_FORCE_IO_THREADS", "yes".into()),
     ];
     all.extend(key.exists().then_some(("ELECTRODE_CLIENT_KEY_FILE", key)));
     all

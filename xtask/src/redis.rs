@@ -99,6 +99,10 @@ pub(crate) struct Redis {
     /// test this `electrode` command (default: build it)
     #[argh(option)]
     binary: Option<PathBuf>,
+
+    /// give the replicas so many I/O threads, which every connection then uses
+    #[argh(option)]
+    io_threads: Option<u8>,
 }
 
 pub(crate) fn run(arguments: &Redis) -> Result<()> {
@@ -108,7 +112,7 @@ pub(crate) fn run(arguments: &Redis) -> Result<()> {
         bail!("no line {wanted:?}; there are {}", names.join(", "));
     }
     let binary = arguments.binary.clone().map_or_else(build, Ok)?;
-    let group = Dev::start(&binary)?;
+    let group = Dev::start(&binary, arguments.io_threads)?;
     let (mut new, mut all_passed, mut all) = (Vec::new(), 0, 0);
     println!("| tests | passed | of |\n| --- | --- | --- |");
     for (name, files) in FAMILIES {
@@ -243,9 +247,13 @@ struct Dev {
 }
 
 impl Dev {
-    fn start(binary: &Path) -> Result<Dev> {
+    fn start(binary: &Path, io_threads: Option<u8>) -> Result<Dev> {
         let mut command = Command::new(binary);
         command.args(["dev", "--resp-port", "0", "--http-port", "0"]);
+        if let Some(count) = io_threads {
+            command.args(["--io-threads", &count.to_string()]);
+            command.env("ELECTRODE_TEST_FORCE_IO_THREADS", "yes");
+        }
         // The tests send their commands one at a time, and each waits for an fsync.
         command.env("TMPDIR", "/dev/shm");
         let process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();

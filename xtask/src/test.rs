@@ -95,6 +95,8 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
                 Setup::FullVolatile,
                 Setup::Shards,
                 Setup::OneAddress,
+                Setup::OneThread,
+                Setup::FourThreads,
             ] {
                 let suites = &suites.map(|suite| suite.under(setup))?;
                 run(

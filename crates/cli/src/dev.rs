@@ -22,6 +22,7 @@ use argh::FromArgs;
 use electrode_local::{Group, Host, Lab, Launch, is_root};
 
 use crate::arguments::USAGE;
+use crate::replica::io_threads::IoThreads;
 use data_dir::DataDir;
 use forward::{Ports, Routes, Service};
 use shards::Shards;
@@ -54,6 +55,10 @@ pub(crate) struct Dev {
     /// directory's, or no cluster)
     #[argh(option)]
     shards: Option<u16>,
+
+    /// the replicas' --io-threads: a number, or auto (default: 0)
+    #[argh(option)]
+    io_threads: Option<IoThreads>,
 
     /// the group's Redis port; the next three ports are those of the replicas. 0 picks free ports (default: 6379)
     #[argh(option, default = "6379")]
@@ -142,6 +147,10 @@ fn serve(arguments: &Dev) -> Result<()> {
     let launch =
         Launch::new(binary).with(&["--durability", "disk", "--read-leases", "--hook", "tc"]);
     let launch = launch.accelerate(if arguments.accelerate { "all" } else { "none" });
+    let launch = match arguments.io_threads {
+        Some(threads) => launch.with(&["--io-threads", &threads.to_string()]),
+        None => launch,
+    };
     // Addresses follow from this order, and a data directory keeps them.
     let (mut hosts, client) = (lab.replica_hosts(REPLICAS)?, lab.host("client")?);
     for replica in REPLICAS..replicas {

@@ -34,5 +34,6 @@ pub(crate) fn conclude(
 pub(crate) fn show_warnings() {
     let format = tracing_subscriber::fmt().with_writer(std::io::stderr);
     let format = format.with_max_level(tracing::Level::WARN);
-    format.without_time().with_target(false).init();
+    let subscriber = format.without_time().with_target(false).finish();
+    tracing::subscriber::set_global_default(subscriber).expect("it is the first");
 }

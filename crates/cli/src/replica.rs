@@ -6,6 +6,7 @@ mod app;
 pub(crate) mod cluster;
 pub(crate) mod directories;
 mod flags;
+pub(crate) mod io_threads;
 pub(crate) mod key;
 mod log;
 mod reload;
@@ -40,6 +41,7 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::arguments::{USAGE, config_path};
 use app::App;
 use flags::Quota;
+use io_threads::IoThreads;
 use reload::Reloads;
 
 /// Run one replica of a group.
@@ -180,6 +182,11 @@ pub(crate) struct Replica {
     /// PEM file with CA certificates; clients of --resp then need a certificate signed by one of them
     #[argh(option)]
     resp_tls_clients: Option<PathBuf>,
+
+    /// threads that read, write and encrypt for the clients of --resp under a heavy load, beside the replica's own
+    /// thread: 0 (default) to 64, or auto. auto leaves two cores to each shard, and takes at most 8 of the others
+    #[argh(option)]
+    io_threads: Option<IoThreads>,
 
     /// log level: off, error, warn, info (default), debug or trace
     #[argh(option, default = "LevelFilter::INFO")]

@@ -127,6 +127,8 @@ pub trait Transport {
     fn write_vectored(&mut self, id: u64, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
         self.write(id, &slices[0])
     }
+    /// Follows the last write of a poll. Output may wait for it.
+    fn end_batch(&mut self, _now: Time) {}
     /// Whether it holds bytes that it has taken, and the socket hasn't.
     fn holds(&mut self, id: u64) -> bool;
     /// Ends a connection's output. Its input can still be read.
@@ -315,6 +317,7 @@ impl RedisServer {
         if self.index_by_lease(replica) | self.index_by_backup_lease(replica) {
             self.work(replica, sockets, until);
         }
+        sockets.end_batch(self.now());
         self.share_room();
         self.service.serve_followers();
         self.poll_parts(replica, sockets);
@@ -341,6 +344,12 @@ impl RedisServer {
             follows_log: self.follows_log(),
             awaits_backups: !self.waits.is_empty(),
         }
+    }
+
+    /// The budget of bytes that wait for clients' sockets.
+    #[must_use]
+    pub fn room_of_sockets(&self) -> std::sync::Arc<crate::room::Room> {
+        std::sync::Arc::clone(&self.service.unread)
     }
 
     /// A socket is readable, so the next poll has to look at it.

@@ -87,6 +87,8 @@ pub struct Settings {
     pub files: Option<Rc<dyn Files>>,
     /// Most connections at a time.
     pub connections: usize,
+    /// The number of I/O threads.
+    pub io_threads: usize,
     /// Whether the group keeps its state on disk.
     pub on_disk: bool,
     /// Whether writes may be acknowledged before they are synced (adaptive durability).
@@ -125,6 +127,7 @@ impl Default for Settings {
             users: Users::default(),
             // Redis's default, and some for the operator.
             connections: 10_100,
+            io_threads: 0,
             on_disk: false,
             syncs_late: false,
             has_port: true,

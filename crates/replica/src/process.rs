@@ -294,8 +294,8 @@ impl<'m> Process<'m> {
     pub fn with_redis_port(mut self, mut port: Box<dyn RedisPort + 'm>) -> Result<Self, RunError> {
         let shared = self.reactor.share();
         let shared = shared.map_err(RunError::system("duplicating an epoll"))?;
-        port.share_epoll(shared, CLIENT);
-        let watched = self.reactor.watch(&[(port.as_fd(), Source::RedisPort)]);
+        let watched = (port.share_epoll(shared, CLIENT))
+            .and_then(|()| self.reactor.watch(&[(port.as_fd(), Source::RedisPort)]));
         watched.map_err(RunError::system("adding to an epoll"))?;
         self.port = Some(port);
         Ok(self)
@@ -530,7 +530,8 @@ impl<'m> Process<'m> {
     /// Returns the readable sources, at most so many nanoseconds after `now`.
     fn wait(&mut self, now: Time, timeout: Option<u64>) -> std::io::Result<Ready> {
         let reads = self.driver.core().read_counts().leased;
-        if timeout.is_some_and(|it| it <= POLL) || !self.polling.is_due(reads) {
+        let uses_threads = self.port.as_ref().is_some_and(|port| port.uses_threads());
+        if timeout.is_some_and(|it| it <= POLL) || uses_threads || !self.polling.is_due(reads) {
             return self.reactor.wait(timeout);
         }
         let mut ready = Ready::default();

@@ -10,7 +10,14 @@ pub trait RedisPort: electrode_driver::LocalClient + AsFd {
     fn on_readable(&mut self);
     /// It may add edge-triggered connections to the replica's epoll, each with its number plus `base`. That saves
     /// a system call for each wake-up.
-    fn share_epoll(&mut self, epoll: OwnedFd, base: u64);
+    ///
+    /// # Errors
+    /// It can't add to the epoll.
+    fn share_epoll(&mut self, epoll: OwnedFd, base: u64) -> std::io::Result<()>;
+    /// Whether other threads bring its input at present. Polling would take their processor, and make their batches smaller.
+    fn uses_threads(&self) -> bool {
+        false
+    }
     /// Such a connection has changed.
     fn on_client(&mut self, id: u64, flags: EventFlags);
     /// Takes no further command from now on. Returns whether its clients have all their replies, or have had time

@@ -284,6 +284,10 @@ pub struct UsageReport {
     pub resident_bytes: Option<u64>,
     /// The memory of its machine, or the limit of its cgroup if that is less.
     pub available_bytes: Option<u64>,
+    /// The cores that the process may use.
+    pub cores: Option<u64>,
+    /// The I/O threads of its Redis port; `None` without a port.
+    pub io_threads: Option<u64>,
     /// The space that is available on the filesystem of the log; `None` in memory mode.
     pub disk_free_bytes: Option<u64>,
     /// The size of that filesystem.

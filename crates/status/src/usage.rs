@@ -65,6 +65,7 @@ impl Meter {
             requests_per_second: rate(requests),
             request_mean_us: request_us.checked_div(requests),
             clients,
+            io_threads: get("redis_io_threads"),
             keys: get("store_keys"),
             data_bytes: get("store_data_bytes"),
             data_limit_bytes: get("store_data_limit_bytes").filter(|limit| *limit > 0),
@@ -99,6 +100,7 @@ impl Meter {
         UsageReport {
             resident_bytes: resident_bytes(),
             available_bytes: available_memory(),
+            cores: (std::thread::available_parallelism().ok()).map(|cores| cores.get() as u64),
             disk_free_bytes: filesystem.map(|[available, _]| available),
             disk_size_bytes: filesystem.map(|[_, size]| size),
             archive_age_ms: complete_at.map(|then| now.0.saturating_sub(then.0) / 1_000_000),

@@ -56,12 +56,14 @@ const FIGURES: &[(&str, Measure)] = &[
     ("skewed", store::skewed::measure),
     ("spec", store::spec::measure),
     ("store", store::measure),
+    ("threads", store::production::threads::measure),
     ("tools", store::moving::measure_tools),
     ("zones", store::zones::measure),
 ];
 
 /// measure real groups in network namespaces.
 /// production: the manual's set-up beside Valkey; pauses: how long its writes wait when a replica stalls or dies;
+/// threads: CPU time of the replica's thread with and without I/O threads, beside Valkey;
 /// zones: values of 64 bytes to 1 MB over links with delay and loss, beside Valkey or Redis;
 /// store: Redis's protocol without delay, beside Valkey or Redis with two replicas and beside etcd;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
@@ -122,6 +124,9 @@ pub(crate) struct Options {
     /// the replicas' --hook: xdp or tc (default: xdp)
     #[argh(option)]
     hook: Option<String>,
+    /// threads: the replicas' --io-threads (default 1)
+    #[argh(option, default = "1")]
+    io_threads: usize,
     /// print JSON instead of a table
     #[argh(switch)]
     json: bool,

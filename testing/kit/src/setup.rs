@@ -23,16 +23,22 @@ pub enum Setup {
     Shards,
     /// Production behind one address of HAProxy.
     OneAddress,
+    /// Production with one I/O thread, which even an idle connection uses.
+    OneThread,
+    /// The same with four.
+    FourThreads,
     /// The command's defaults.
     Trial,
 }
 
-const NAMES: [(Setup, &str); 6] = [
+const NAMES: [(Setup, &str); 8] = [
     (Setup::Production, "production"),
     (Setup::Full, "full"),
     (Setup::FullVolatile, "full-volatile"),
     (Setup::Shards, "shards"),
     (Setup::OneAddress, "one-address"),
+    (Setup::OneThread, "one-thread"),
+    (Setup::FourThreads, "four-threads"),
     (Setup::Trial, "trial"),
 ];
 

@@ -146,6 +146,16 @@ fn the_figure_of_the_fast_paths_gain_has_ratios_for_sets_and_echoes() {
 }
 
 #[test]
+fn the_figure_of_io_threads_has_the_cpu_time_of_the_replicas_thread() {
+    if !root_or_skip("the figure `threads`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let rows = rows("threads", &["--variant", "plain", "--row", "1"]);
+    let ratios = column(&rows, "with, to the peer");
+    assert!(ratios.len() == 1 && ratios[0].as_f64() > Some(0.0));
+}
+
+#[test]
 fn the_figures_of_moving_data_have_rates() {
     if !root_or_skip("the figures `follow`, `archive` and `tools`")
         || !require_tool("redis-check-rdb")

@@ -257,7 +257,8 @@ pub(super) fn takes(test: &str, setup: Setup) -> bool {
         return lists(BALANCED, test);
     }
     lists(WITH_SETUP, test)
-        && (matches!(setup, Setup::Production | Setup::Trial) || !lists(OWN_TOPOLOGY, test))
+        && !(matches!(setup, Setup::Full | Setup::FullVolatile | Setup::Shards)
+            && lists(OWN_TOPOLOGY, test))
 }
 
 /// Whether `cargo xtask test` runs a test.

@@ -27,6 +27,7 @@ pub(super) fn examine(
     let mut findings = vec![replicas(answers.len(), &reports)];
     findings.extend(RULES.iter().map(|rule| rule.examine(&reports)));
     findings.extend(mixed_durability(&reports));
+    findings.extend(io_threads(&reports, shards as u64));
     if reports.iter().all(|report| report.app == "kv") {
         // A request without the key would count as an attack.
         let lacks_key =
@@ -120,6 +121,21 @@ fn mixed_durability(reports: &[&StatusReport]) -> Option<Finding> {
         Finding::note("durability modes", detail)
             .remedy("give all replicas the same --durability, in a rolling restart"),
     )
+}
+
+/// From so many cores for each shard, I/O threads are recommended.
+const CORES_FOR_THREADS: u64 = 4;
+
+fn io_threads(reports: &[&StatusReport], shards: u64) -> Option<Finding> {
+    let (index, cores) = reports.iter().find_map(|report| {
+        let usage = report.usage.as_ref()?;
+        let cores = usage.cores?;
+        (usage.io_threads == Some(0) && cores / shards >= CORES_FOR_THREADS)
+            .then_some((report.index, cores))
+    })?;
+    let detail =
+        format!("replica {index} has {cores} cores, and one of them serves all Redis clients");
+    Some(Finding::note("I/O threads", detail).remedy("restart with --io-threads auto"))
 }
 
 fn replicas(members: usize, reports: &[&StatusReport]) -> Finding {
@@ -254,6 +270,22 @@ mod tests {
                 .detail
                 .contains("each of 2 shards leave no reserve")
         );
+    }
+
+    #[test]
+    fn idle_cores_call_for_io_threads() {
+        for (cores, threads, shards, is_noted) in [
+            (4, Some(0), 1, true),
+            (3, Some(0), 1, false),
+            (4, Some(2), 1, false),
+            (4, None, 1, false),
+            (4, Some(0), 2, false),
+        ] {
+            let mut report = voter(1);
+            let usage = report.usage.get_or_insert_default();
+            (usage.cores, usage.io_threads) = (Some(cores), threads);
+            assert_eq!(io_threads(&[&report], shards).is_some(), is_noted);
+        }
     }
 
     #[test]

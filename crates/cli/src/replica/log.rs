@@ -96,7 +96,8 @@ type SetLevel = Box<dyn Fn(LevelFilter) + Send + Sync>;
 /// Makes this the process's subscriber, with a level that can change.
 fn install(subscriber: impl Subscriber + Send + Sync, level: LevelFilter) -> SetLevel {
     let (filter, handle) = reload::Layer::new(level);
-    subscriber.with(filter).init();
+    // `init` would also forward the records of the crate `log`, if another package has asked for that feature.
+    tracing::subscriber::set_global_default(subscriber.with(filter)).expect("it is the first");
     Box::new(move |level| {
         if handle.clone_current() != Some(level) && handle.reload(level).is_ok() {
             tracing::info!("the log level is {level} now");

@@ -119,6 +119,7 @@ impl ServerOptions {
             ("--resp-roles", arguments.resp_roles),
             ("--resp-announce", arguments.resp_announce.is_some()),
             ("--resp-sentinel", arguments.resp_sentinel.is_some()),
+            ("--io-threads", arguments.io_threads.is_some()),
             ("--resp-tls", arguments.resp_tls.is_some()),
             ("--resp-tls-clients", arguments.resp_tls_clients.is_some()),
         ] {
@@ -183,6 +184,8 @@ impl ServerOptions {
         file: PathBuf,
     ) -> ServerOptions {
         let cluster = config.cluster.as_ref();
+        self.settings.io_threads = (arguments.io_threads)
+            .map_or(0, |threads| threads.count(shard_count(config).unwrap_or(1)));
         self.most_shards = shards::most(arguments, config);
         let counts = shard_count(config).zip(self.most_shards);
         self.needs = counts.and_then(|(first, most)| Needs::of(arguments, first..most));
@@ -257,8 +260,15 @@ impl ServerOptions {
         let (mut reserve, flag) = (Reserve::default(), self.settings.given.get(MEMORY_LIMIT));
         reserve.check(flag.and_then(|bytes| bytes.parse().ok()).unwrap_or(0));
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
+        let io_threads = self.settings.io_threads;
+        let server = RedisServer::new(self.settings, machine.clone(), entropy);
+        without_signals(|| sockets.start_threads(io_threads, server.room_of_sockets()))?
+            .with_context(|| format!("starting {io_threads} I/O threads: lower --io-threads"))?;
+        if io_threads > 0 {
+            tracing::info!("I/O threads for Redis clients under a heavy load: {io_threads}");
+        }
         Ok(Port {
-            server: RedisServer::new(self.settings, machine.clone(), entropy),
+            server,
             sockets,
             machine,
             defragmenter: Defragmenter::default(),
@@ -330,8 +340,12 @@ impl RedisPort for Port {
         self.server.on_readable();
     }
 
-    fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
-        self.sockets.share_epoll(epoll, base);
+    fn share_epoll(&mut self, epoll: OwnedFd, base: u64) -> std::io::Result<()> {
+        self.sockets.share_epoll(epoll, base)
+    }
+
+    fn uses_threads(&self) -> bool {
+        self.sockets.uses_threads()
     }
 
     fn on_client(&mut self, id: u64, flags: EventFlags) {
@@ -379,7 +393,7 @@ impl RedisPort for Port {
 
     fn metrics(&self) -> Vec<Metric> {
         let mut metrics = self.server.metrics();
-        metrics.extend(self.sockets.certificate_metric());
+        metrics.extend(self.sockets.metrics());
         metrics
     }
 }

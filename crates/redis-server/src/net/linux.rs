@@ -6,6 +6,8 @@ mod defrag;
 mod groups;
 mod handshakes;
 mod sockets;
+mod stream;
+mod threads;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -19,6 +21,7 @@ use crate::service::Settings;
 pub use addresses::Addresses;
 pub use defrag::{Defragmenter, resident_bytes};
 pub use sockets::Sockets;
+pub use threads::MOST_IO_THREADS;
 
 /// Most connections that wait to be accepted. The kernel may allow fewer.
 const BACKLOG: i32 = 4096;
@@ -26,6 +29,9 @@ const BACKLOG: i32 = 4096;
 /// The file descriptors of a session with another group, and for how many later groups some are kept.
 const FILES_OF_GROUP: usize = 8;
 const SPARE_GROUPS: usize = 32;
+
+/// The file descriptors of an I/O thread.
+const FILES_OF_THREAD: usize = 2;
 
 /// The server can't start.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +78,7 @@ impl Sockets {
                     .cluster
                     .as_ref()
                     .map_or(0, |it| it.others.len() + SPARE_GROUPS),
+                settings.io_threads,
             );
         }
         let tls = tls.map(Arc::new);
@@ -109,9 +116,10 @@ fn listen(address: &mut SocketAddr, is_sentinel: bool) -> Result<TcpListener, St
 /// Each connection takes a file descriptor, and many systems allow 1024 unless a process asks for
 /// more. Clients must never take those that the replica needs, so they may get fewer. Returns how many
 /// more each listener may use for TLS handshakes, so that all clients can reconnect at once.
-fn allow_files(connections: &mut usize, listeners: usize, groups: usize) -> usize {
+fn allow_files(connections: &mut usize, listeners: usize, groups: usize, threads: usize) -> usize {
     // For the replica, for handshakes, and for connections that are about to be refused.
     let others = (128
+        + threads * FILES_OF_THREAD
         + groups * FILES_OF_GROUP
         + listeners * (handshakes::AT_ONCE * 2 + sockets::ACCEPTED)) as u64;
     let limit = getrlimit(Resource::Nofile);

@@ -39,7 +39,7 @@ const LONG: (usize, usize, usize) = (50, 1, 16_384);
 const ROUND: Duration = Duration::from_millis(400);
 
 /// Loads, and numbers of replicas.
-const ROWS: [(Load, usize); 16] = [
+const ROWS: [(Load, usize); 19] = [
     (Load::Set(1, 1, 64), 3),
     (Load::Set(50, 1, 64), 3),
     (Load::Set(50, 1, 64), 5),
@@ -56,6 +56,9 @@ const ROWS: [(Load, usize); 16] = [
     (Load::Echo(256), 3),
     (Load::Set(8, 1, 1_000_000), 3),
     (Load::Control, 3),
+    (Load::Set(50, 1, 1024), 5),
+    (Load::Set(50, 1, 2048), 5),
+    (Load::Set(50, 4, 64), 5),
 ];
 
 /// A network, and whether its group has the fast path.

@@ -2,6 +2,7 @@
 
 pub(crate) mod faults;
 mod side;
+pub(crate) mod threads;
 
 use anyhow::{Result, bail};
 
@@ -66,7 +67,7 @@ fn measure_link(
     let ours = |programs, durability| Side::ours(options, &files, link, (programs, durability));
     let mut sides = vec![
         ours("auto", None)?,
-        Side::peer(&files, link)?,
+        Side::peer(&files, link, link == Link::Veth)?,
         ours("auto", Some("memory"))?,
     ];
     sides.extend((link != NEAR).then(|| ours("none", None)).transpose()?);
@@ -107,10 +108,7 @@ fn measure_link(
     Ok(table)
 }
 
-pub(crate) fn measure(options: &Options) -> Result<Table> {
-    if let Some(row) = options.row.iter().find(|it| !(1..=ROWS.len()).contains(it)) {
-        bail!("--row {row}: from 1 to {}", ROWS.len());
-    }
+fn wanted_variants(options: &Options) -> Result<Vec<(&'static str, Variant)>> {
     let names = VARIANTS.map(|(name, _)| name);
     if let Some(unknown) = options
         .variant
@@ -119,12 +117,22 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     {
         bail!("--variant {unknown}: expected one of {}", names.join(", "));
     }
+    let is_wanted =
+        |name| options.variant.is_empty() || options.variant.iter().any(|it| it == name);
+    Ok(VARIANTS
+        .into_iter()
+        .filter(|(name, _)| is_wanted(*name))
+        .collect())
+}
+
+pub(crate) fn measure(options: &Options) -> Result<Table> {
+    if let Some(row) = options.row.iter().find(|it| !(1..=ROWS.len()).contains(it)) {
+        bail!("--row {row}: from 1 to {}", ROWS.len());
+    }
     let mut rows = Vec::new();
-    for variant in VARIANTS {
-        if options.variant.is_empty() || options.variant.iter().any(|it| it == variant.0) {
-            rows.extend(measure_link(options, variant, NEAR)?);
-            rows.extend(measure_link(options, variant, Link::Veth)?);
-        }
+    for variant in wanted_variants(options)? {
+        rows.extend(measure_link(options, variant, NEAR)?);
+        rows.extend(measure_link(options, variant, Link::Veth)?);
     }
     Ok(Table {
         setting: format!(

@@ -1,26 +1,28 @@
 //! The server's sockets. Connections are edge-triggered, so one that waits costs nothing.
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{
-    IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket,
-};
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use electrode_client::datagrams::never_fragment;
 use electrode_client::tcp::Tcp;
+use electrode_vr::Time;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::net::sockopt;
 use rustix::time::Timespec;
 
 use super::groups::Sessions;
 use super::handshakes::Handshakes;
+use super::stream::Stream;
+use super::threads::{Holder, OwnEpoll, THREADS, Threads};
 use crate::by_id::ById;
 use crate::clients::first_id;
 use crate::cluster::Groups;
-use crate::group::{Readiness, Transport, append_by};
+use crate::group::{Readiness, Transport};
 use crate::net::tls::{Session, Tls};
+use crate::room::Room;
 use crate::service::Metric;
 
 /// Most connections that are accepted at a time.
@@ -56,8 +58,9 @@ pub struct Sockets {
     listener: Option<Listener>,
     sentinel: Option<Listener>,
     tls: Option<Arc<Tls>>,
-    /// With the session, if the connection is encrypted.
-    streams: ById<(TcpStream, Option<Session>)>,
+    /// With the window of the load in which each was last written to.
+    streams: ById<(Holder, u64)>,
+    threads: Option<Threads>,
     last_id: u64,
     ready: VecDeque<(u64, Readiness)>,
     datagrams: UdpSocket,
@@ -116,6 +119,7 @@ impl Sockets {
             sentinel,
             tls,
             streams: ById::default(),
+            threads: None,
             last_id: 0,
             ready: VecDeque::new(),
             datagrams,
@@ -138,12 +142,52 @@ impl Sockets {
         Ok(())
     }
 
-    /// The metric of the port's certificate, if there is a port.
+    /// Starts so many I/O threads. The bytes that wait for them count against `room`.
+    ///
+    /// # Errors
+    /// The system refuses a thread or a descriptor.
+    pub fn start_threads(&mut self, count: usize, room: Arc<Room>) -> io::Result<()> {
+        self.threads = (count > 0)
+            .then(|| Threads::start(count, room))
+            .transpose()?;
+        Ok(())
+    }
+
+    /// Whether the load is so heavy that connections use the I/O threads.
     #[must_use]
-    pub fn certificate_metric(&self) -> Option<Metric> {
-        let help = "When the certificate in use expires, in seconds since 1970; 0 without TLS.";
-        let expiry = self.tls.as_ref().map_or(0, |tls| tls.expiry());
-        (self.listener.is_some()).then_some(("redis_certificate_expiry_seconds", help, expiry))
+    pub fn uses_threads(&self) -> bool {
+        self.threads.as_ref().is_some_and(Threads::are_active)
+    }
+
+    /// The metrics of the port's certificate and threads, if there is a port.
+    #[must_use]
+    pub fn metrics(&self) -> Vec<Metric> {
+        if self.listener.is_none() {
+            return Vec::new();
+        }
+        let threads = self.threads.as_ref();
+        vec![
+            (
+                "redis_certificate_expiry_seconds",
+                "When the certificate in use expires, in seconds since 1970; 0 without TLS.",
+                self.tls.as_ref().map_or(0, |tls| tls.expiry()),
+            ),
+            (
+                "redis_io_threads",
+                "The number of I/O threads.",
+                threads.map_or(0, |threads| threads.count() as u64),
+            ),
+            (
+                "redis_threaded_reads_total",
+                "Times that an I/O thread has found input of a client.",
+                threads.map_or(0, |threads| threads.reads),
+            ),
+            (
+                "redis_threaded_writes_total",
+                "Writes to clients that were left to an I/O thread.",
+                threads.map_or(0, |threads| threads.writes),
+            ),
+        ]
     }
 
     /// Takes the epoll's events.
@@ -166,13 +210,28 @@ impl Sockets {
         self.events.0 = events;
     }
 
-    /// Adds later connections to the replica's epoll, each with its number plus `base`.
-    pub fn share_epoll(&mut self, epoll: OwnedFd, base: u64) {
+    /// Adds later connections to the replica's epoll, each with its number plus `base`. The I/O threads need that epoll.
+    ///
+    /// # Errors
+    /// It can't watch them.
+    pub fn share_epoll(&mut self, epoll: OwnedFd, base: u64) -> io::Result<()> {
+        if let Some(threads) = &self.threads {
+            threads.report_to(OwnEpoll(&epoll, base))?;
+        }
         self.shared = Some((epoll, base));
+        Ok(())
     }
 
     /// Takes a connection's event.
     pub fn on_changed(&mut self, id: u64, flags: EventFlags) {
+        if let (THREADS, Some(threads)) = (id, &mut self.threads) {
+            let has_input = Readiness::Changed {
+                readable: true,
+                writable: false,
+                hung_up: false,
+            };
+            return (self.ready).extend(threads.take_readable().map(|id| (id, has_input)));
+        }
         let changed = Readiness::Changed {
             readable: flags.contains(EventFlags::IN),
             writable: flags.contains(EventFlags::OUT),
@@ -225,11 +284,11 @@ impl Sockets {
         sockopt::set_tcp_keepidle(&stream, std::time::Duration::from_secs(300))?;
         sockopt::set_tcp_keepcnt(&stream, 4)?;
         let id = self.last_id + 1;
-        let flags = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
+        let stream = Stream::new(stream, tls);
         let (epoll, base) = (self.shared.as_ref()).map_or((&self.epoll, 0), |it| (&it.0, it.1));
-        epoll::add(epoll, &stream, EventData::new_u64(base + id), flags)?;
+        OwnEpoll(epoll, base).add(id, &stream)?;
         self.last_id = id;
-        self.streams.insert(id, (stream, tls));
+        self.streams.insert(id, (Holder::Own(stream), u64::MAX));
         let opened = match is_sentinel {
             true => Readiness::OpenedSentinel(addresses),
             false => Readiness::Opened(addresses),
@@ -238,9 +297,20 @@ impl Sockets {
         Ok(())
     }
 
-    fn stream(&mut self, id: u64) -> io::Result<(&TcpStream, Option<&mut Session>)> {
-        let (stream, tls) = self.streams.get_mut(&id).ok_or(ErrorKind::NotConnected)?;
-        Ok((stream, tls.as_mut()))
+    fn holder(&mut self, id: u64) -> io::Result<&mut Holder> {
+        Ok(&mut self.streams.get_mut(&id).ok_or(ErrorKind::NotConnected)?.0)
+    }
+
+    /// Gives a connection to the I/O threads, or takes it back, as the load calls for.
+    fn follow_load(&mut self, id: u64) {
+        if let (Some(threads), Some((epoll, base))) = (&mut self.threads, &self.shared)
+            && let Some((holder, last_window)) = self.streams.get_mut(&id)
+            && threads.should_move(holder, last_window)
+            && let Some((holder, last_window)) = self.streams.remove(&id)
+        {
+            let holder = threads.move_over(id, holder, OwnEpoll(epoll, *base));
+            self.streams.insert(id, (holder, last_window));
+        }
     }
 }
 
@@ -250,50 +320,54 @@ impl Transport for Sockets {
     }
 
     fn read(&mut self, id: u64, buffer: &mut [u8]) -> io::Result<(usize, bool)> {
-        match self.stream(id)? {
-            (stream, Some(tls)) => tls.read(stream, buffer),
-            (mut stream, None) => stream
-                .read(buffer)
-                .map(|length| (length, length == buffer.len())),
+        match self.holder(id)? {
+            Holder::Own(stream) => stream.read(buffer),
+            Holder::Shared(shared) => shared.read(buffer),
         }
     }
 
     fn append(&mut self, id: u64, input: &mut Vec<u8>) -> io::Result<(usize, bool)> {
-        let (stream, None) = self.stream(id)? else {
-            return append_by(input, |buffer| self.read(id, buffer));
-        };
-        let length = rustix::io::read(stream, rustix::buffer::spare_capacity(input))?;
-        Ok((length, input.len() == input.capacity()))
-    }
-
-    fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize> {
-        match self.stream(id)? {
-            (stream, Some(tls)) => tls.write(stream, bytes),
-            (mut stream, None) => stream.write(bytes),
+        match self.holder(id)? {
+            Holder::Own(stream) => stream.append(input),
+            Holder::Shared(shared) => shared.append(input),
         }
     }
 
-    fn write_vectored(&mut self, id: u64, slices: &[io::IoSlice<'_>]) -> io::Result<usize> {
-        match self.stream(id)? {
-            (stream, Some(tls)) => tls.write(stream, &slices[0]),
-            (mut stream, None) => stream.write_vectored(slices),
+    fn write(&mut self, id: u64, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(id, &[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, id: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.follow_load(id);
+        let (length, needs_thread) = match self.holder(id)? {
+            Holder::Own(stream) => return stream.write(slices),
+            Holder::Shared(shared) => shared.write(slices)?,
+        };
+        if needs_thread && let Some(threads) = &mut self.threads {
+            threads.write(id);
+        }
+        Ok(length)
+    }
+
+    fn end_batch(&mut self, now: Time) {
+        if let Some(threads) = &mut self.threads {
+            threads.end_batch(now);
         }
     }
 
     fn holds(&mut self, id: u64) -> bool {
-        self.tls.is_some()
-            && self.stream(id).is_ok_and(|(stream, tls)| {
-                tls.is_some_and(|tls| tls.send(stream).is_ok() && tls.holds())
+        (self.tls.is_some() || self.threads.is_some())
+            && self.holder(id).is_ok_and(|holder| match holder {
+                Holder::Own(stream) => stream.holds(),
+                Holder::Shared(shared) => shared.holds(),
             })
     }
 
     fn shut_down(&mut self, id: u64) {
-        if let Ok((stream, tls)) = self.stream(id) {
-            if let Some(tls) = tls {
-                tls.close(stream);
-            }
-            // The next read reports a broken connection.
-            let _ = stream.shutdown(Shutdown::Write);
+        match self.holder(id) {
+            Ok(Holder::Own(stream)) => stream.shut_down(),
+            Ok(Holder::Shared(shared)) => shared.with_stream(Stream::shut_down),
+            Err(_) => {}
         }
     }
 
@@ -308,8 +382,15 @@ impl Transport for Sockets {
     }
 
     fn close(&mut self, id: u64) {
-        if let Some((stream, Some(mut tls))) = self.streams.remove(&id) {
-            tls.close(&stream);
+        match self.streams.remove(&id) {
+            Some((Holder::Own(stream), _)) => stream.close(),
+            Some((Holder::Shared(shared), _)) => {
+                shared.close();
+                self.threads
+                    .iter_mut()
+                    .for_each(|threads| threads.forget(id));
+            }
+            None => {}
         }
     }
 

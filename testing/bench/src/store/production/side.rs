@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
@@ -88,6 +88,11 @@ impl Files {
             directory,
             flags,
         })
+    }
+
+    /// Gives the groups that start from now on this flag too.
+    pub(super) fn add_flag(&mut self, flag: &str) {
+        self.flags.push(flag.into());
     }
 
     fn path(&self, name: &str) -> String {
@@ -190,7 +195,8 @@ impl Side {
         })
     }
 
-    pub(super) fn peer(files: &Files, link: Link) -> Result<Side> {
+    /// The peer, perhaps with an AOF.
+    pub(super) fn peer(files: &Files, link: Link, has_log: bool) -> Result<Side> {
         let (program, _) = peer().with_context(peer_version)?;
         let port = match files.variant {
             Variant::Tls => format!(
@@ -199,7 +205,7 @@ impl Side {
             ),
             _ => format!("--port {PORT}"),
         };
-        let log = if link == Link::Veth {
+        let log = if has_log {
             "--appendonly yes --appendfsync everysec"
         } else {
             ""
@@ -244,6 +250,15 @@ impl Side {
         };
         exchange(&mut stream, &command(&["AUTH", "app", PASSWORD]), "+OK\r\n")?;
         Ok(stream)
+    }
+
+    /// The primary's process.
+    pub(super) fn process_id(&self) -> Result<u32> {
+        let mut stream = self.open()?;
+        stream.write_all(b"INFO server\r\n")?;
+        let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+        let pid = lines.find_map(|line| line.strip_prefix("process_id:")?.parse().ok());
+        pid.context("INFO has no process_id")
     }
 
     /// Returns when every replica has so many keys.
