@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use electrode::{Config, without_signals};
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{self, Given, SETTINGS, SHARDS, USERS_FILE};
@@ -262,8 +262,9 @@ impl ServerOptions {
         let entropy = [0_u8, 1, 2].map(|number| RandomState::new().hash_one(number));
         let io_threads = self.settings.io_threads;
         let server = RedisServer::new(self.settings, machine.clone(), entropy);
-        without_signals(|| sockets.start_threads(io_threads, server.room_of_sockets()))?
-            .with_context(|| format!("starting {io_threads} I/O threads: lower --io-threads"))?;
+        without_signals(|| sockets.start_threads(io_threads, server.room_of_sockets()))?.map_err(
+            |error| anyhow!("can't have {io_threads} I/O threads: {error}; lower --io-threads"),
+        )?;
         if io_threads > 0 {
             tracing::info!("I/O threads for Redis clients under a heavy load: {io_threads}");
         }

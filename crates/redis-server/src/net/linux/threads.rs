@@ -35,7 +35,7 @@ const FORCE: &str = "ELECTRODE_TEST_FORCE_IO_THREADS";
 /// Most bytes of a connection that wait between the threads, in each direction.
 const MOST_BYTES: usize = 64 << 10;
 
-/// A connection keeps buffers of up to so many bytes.
+/// A connection keeps buffers of up to so many bytes. They count against no budget, since idle connections would use it up.
 const SHORT_BYTES: usize = 512;
 
 /// A thread passes on a batch after so many connections, so that the other one can begin.
@@ -182,10 +182,7 @@ impl Threads {
     /// Counts a write to a connection. Returns whether the load calls for [`Threads::move_over`].
     pub(super) fn should_move(&mut self, holder: &Holder, last_window: &mut u64) -> bool {
         self.load.count(last_window);
-        match holder {
-            Holder::Own(_) => self.load.is_heavy && self.room.has_spare(),
-            Holder::Shared(_) => !self.load.is_heavy,
-        }
+        matches!(holder, Holder::Own(_)) == self.load.is_heavy
     }
 
     /// Shares a connection with its thread, or takes it back. It stays as it is if that can't be done now.

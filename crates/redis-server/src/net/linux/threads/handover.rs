@@ -106,7 +106,6 @@ struct State {
     /// The error that a read or write has met. It follows `input`.
     failure: Option<ErrorKind>,
     room: Arc<Room>,
-    _short_buffers: Option<Reservation>,
 }
 
 impl State {
@@ -173,7 +172,7 @@ impl Shared {
 
 /// The part of the replica's thread. The methods are those of [`Stream`].
 impl Shared {
-    /// Its buffers count against `room`.
+    /// Its long buffers count against `room`.
     pub(super) fn new(stream: Stream, room: &Arc<Room>) -> Shared {
         Shared(Mutex::new(State {
             stream: Some(stream),
@@ -182,7 +181,6 @@ impl Shared {
             output: Buffer::default(),
             failure: None,
             room: Arc::clone(room),
-            _short_buffers: room.take_anyway(2 * SHORT_BYTES),
         }))
     }
 

@@ -93,12 +93,13 @@ impl Stream {
     }
 }
 
-/// Runs a model with spare memory and without, and checks that all of it returns.
+/// Runs a model with spare memory and without, and checks that the idle connection then has none of it.
 fn model(test: impl Fn(Stream, Arc<Shared>) + Copy + Send + Sync + 'static) {
     for bytes in [0, 1000] {
         loom::model(move || {
             let (socket, room) = (Stream::default(), Room::new(bytes));
-            test(socket.clone(), Arc::new(Shared::new(socket, &room)));
+            let shared = Arc::new(Shared::new(socket.clone(), &room));
+            test(socket, Arc::clone(&shared));
             assert_eq!(room.used(), 0);
         });
     }
