@@ -40,7 +40,8 @@ pub enum Feature {
     LongJump,
     /// Jumps that the kernel takes when a loop's budget is used up (Linux 6.9).
     MayGoto,
-    /// The address of a subprogram as a helper's argument (Linux 5.13).
+    /// The address of a subprogram as a helper's argument (Linux 5.13). With it, a `#[program]` calls `bpf_loop` (Linux 5.17)
+    /// for a loop that is too long for the verifier.
     Callback,
     /// Calls of subprograms (Linux 4.16).
     LocalCall,
@@ -172,6 +173,8 @@ pub struct Target {
     alone: bool,
     /// Whether building estimates the work of the verifiers of Linux 6.1 and 6.12.
     pub(crate) checks_paths: bool,
+    /// Whether short loops become callbacks too.
+    pub(crate) prefers_callbacks: bool,
 }
 
 /// Helper numbers are below 256. The kernel adds new functions as kfuncs, so this is enough.
@@ -215,6 +218,7 @@ impl Target {
             maps: BTreeMap::new(),
             alone: false,
             checks_paths: true,
+            prefers_callbacks: false,
         }
     }
 
@@ -264,11 +268,21 @@ impl Target {
 
     /// The same, but building doesn't estimate whether Linux 6.1 and 6.12 can follow all paths through the loops,
     /// and allows a large key or value in a ring record, which needs Linux 6.2.
-    /// That is quicker, and right for a program that is known to load on its kernels.
+    /// That is quicker, and right for a program that is known to load on its kernels. No loop then becomes a callback.
     #[must_use]
     pub fn without_path_check(self) -> Target {
         Target {
             checks_paths: false,
+            ..self
+        }
+    }
+
+    /// The same, but every loop of a `#[program]` that can be a callback is one. This is for tests of the compiler.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_all_loops_as_callbacks(self) -> Target {
+        Target {
+            prefers_callbacks: true,
             ..self
         }
     }

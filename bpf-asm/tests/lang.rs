@@ -11,6 +11,7 @@ mod hiding;
 pub(crate) mod kernel;
 mod loading;
 mod log;
+mod long_loops;
 mod maps;
 mod meaning;
 mod more_tools;

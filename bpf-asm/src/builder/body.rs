@@ -127,6 +127,8 @@ pub(super) struct Session {
     pub(super) on_warning: OnWarning,
     /// The lines at which loops begin.
     pub(super) loops: Vec<crate::program::Line>,
+    /// The subprograms that are the bodies of a `#[program]`'s long loops.
+    pub(super) outlined: Vec<String>,
     /// Whether it is a `#[program]`.
     pub(super) is_in_rust: bool,
 }

@@ -20,7 +20,7 @@ mod tail_calls;
 mod tests;
 
 #[cfg(feature = "lang")]
-pub(super) use records::targets;
+pub(super) use {flow::moves, records::targets};
 
 use super::body::{Body, Costs};
 use super::error::{BuildError, BuildErrorKind};

@@ -345,6 +345,7 @@ pub enum BuildErrorKind {
         operand: String,
     },
     /// A loop has more instructions than the verifier follows.
+    #[deprecated = "such a loop becomes a callback, or the error is `LoopPaths`"]
     #[error(
         "the verifier would follow about {instructions} instructions in the {iterations} iterations of this loop, and gives \
          up after a million: lower the bound, shorten the body, or use the builder's `loop_callback`"
@@ -357,9 +358,9 @@ pub enum BuildErrorKind {
     },
     /// There are more paths through the loops than Linux 6.1 or 6.12 follows. For the builder it is a warning.
     #[error(
-        "the verifier of Linux 6.1 or 6.12 may give up in this loop, since it follows the code again for each value of an offset \
-         or a length: pass those that this or an earlier loop changes or tests through `black_box`, or lower the bounds, \
-         which also helps if a path takes more than 8,192 branches; \
+        "the verifier of Linux 6.1 or 6.12 may give up in this loop, since it follows the code again for each iteration, and for each \
+         value of an offset or a length: lower the bounds, or give a `#[program]` a target with `Feature::Callback`; with the builder, \
+         use `loop_callback`, or pass the numbers that a loop changes or tests through `black_box`; \
          if it is known to load, build with `Target::without_path_check`"
     )]
     LoopPaths,

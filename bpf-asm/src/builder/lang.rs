@@ -7,6 +7,7 @@
 mod accesses;
 pub(crate) mod actions;
 pub(crate) mod bridge;
+mod callbacks;
 pub(crate) mod callee;
 pub(crate) mod checksums;
 mod chunks;
@@ -33,6 +34,7 @@ mod methods;
 mod numbers;
 #[cfg(any(feature = "interpreter", not(feature = "lean")))]
 pub(crate) mod open;
+mod outline;
 mod packets;
 pub(crate) mod parts;
 mod patterns;

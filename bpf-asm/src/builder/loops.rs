@@ -29,7 +29,7 @@ const MOST_ITERATIONS: u64 = 1 << 20;
 /// The most iterations of [`Function::unroll`]. Longer code belongs into a loop.
 const MOST_UNROLLED: u64 = 1 << 12;
 /// The most iterations that the kernel allows for `bpf_loop` (BPF_MAX_LOOPS).
-const MOST_CALLBACKS: u64 = 8 << 20;
+pub(super) const MOST_CALLBACKS: u64 = 8 << 20;
 
 /// A loop that is being written.
 #[derive(Clone, Copy)]

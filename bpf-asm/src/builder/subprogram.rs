@@ -209,6 +209,14 @@ pub(super) fn new_subprogram(
     returned: Returned,
     write: impl for<'g> FnOnce(&'g Body),
 ) -> usize {
+    let body = Body::new(Rc::clone(&caller.session), Some(returned), arguments, name);
+    add_subprogram(caller, body, write)
+}
+
+/// The same for a body that is prepared.
+#[track_caller]
+pub(super) fn add_subprogram(caller: &Body, body: Body, write: impl FnOnce(&Body)) -> usize {
+    let name = body.name.as_str();
     if !is_identifier(name) {
         caller.fail(BuildErrorKind::Name {
             name: name.to_owned(),
@@ -226,7 +234,6 @@ pub(super) fn new_subprogram(
             name: name.to_owned(),
         });
     }
-    let body = Body::new(Rc::clone(&session), Some(returned), arguments, name);
     body.while_written(|| write(&body));
     body.all_ended(0);
     if session.borrow().error.is_none() {

@@ -9,7 +9,7 @@ use super::error::{BuildError, BuildErrorKind};
 use super::function::Function;
 use super::hooks::Kind;
 use super::ir::At;
-use crate::program::{Function as Code, Line, Warning};
+use crate::program::{Function as Code, Line, Target, Warning};
 use crate::verifier::{MOST_INSTRUCTIONS, cost};
 
 /// What happens to the warnings of a program: see [`Function::on_warning`].
@@ -61,17 +61,56 @@ impl Body {
     }
 }
 
+/// How often the verifier follows the callback of a loop for one call, until the caller's stack repeats.
+const CALLBACK_PASSES: u64 = 3;
+
+/// A line, ranked by whether a loop begins there, and by how often the verifier comes to it.
+type Visited = ((bool, u64), Line);
+
+/// The instructions that the verifier follows in a function and the callbacks of its loops, if it enters the function so many times.
+fn work(session: &Session, function: &Code, times: u64, lines: &mut Vec<Visited>) -> u64 {
+    let cost = cost(function);
+    let visits = |at: usize| times.saturating_mul(cost.as_ref().map_or(1, |cost| cost.visits[at]));
+    let ranked = |(at, line)| {
+        (
+            (visits(at) > 0 && session.loops.contains(&line), visits(at)),
+            line,
+        )
+    };
+    lines.extend(function.lines.iter().copied().enumerate().map(ranked));
+    let own = cost
+        .as_ref()
+        .map_or(function.insns.len() as u64, |cost| cost.at_worst);
+    let callbacks = function.relocations.iter().filter_map(|relocation| {
+        let Target::Subprogram(name) = &relocation.target else {
+            return None;
+        };
+        let callback = session
+            .subprograms
+            .iter()
+            .find(|other| other.name == *name)?;
+        let times = visits(relocation.at).saturating_mul(CALLBACK_PASSES);
+        session
+            .outlined
+            .contains(name)
+            .then(|| work(session, callback, times, lines))
+    });
+    callbacks.fold(own.saturating_mul(times), u64::saturating_add)
+}
+
 /// The first function's loop in which the verifier of Linux 6.1 or 6.12 may give up.
 fn too_many_paths(session: &Session, main: &Code) -> Option<BuildError> {
     let functions = std::iter::once(main).chain(&session.subprograms);
-    let checked = functions.filter(|_| session.target.checks_paths);
-    let mut costs = checked.filter_map(|it| Some((it, cost(it)?)));
-    let (function, cost) = costs.find(|(_, cost)| cost.at_worst > MOST_INSTRUCTIONS)?;
-    let lines = function.lines.iter().zip(cost.visits);
-    let (&line, _) = lines
-        .max_by_key(|(line, visits)| (*visits > 0 && session.loops.contains(line), *visits))?;
-    let kind = BuildErrorKind::LoopPaths;
-    Some(BuildError { kind, line })
+    let is_checked = |function: &&Code| {
+        session.target.checks_paths && !session.outlined.contains(&function.name)
+    };
+    functions.filter(is_checked).find_map(|function| {
+        let mut lines = Vec::new();
+        let is_too_much = work(session, function, 1, &mut lines) > MOST_INSTRUCTIONS;
+        let (_, line) = lines.into_iter().max_by_key(|(rank, _)| *rank)?;
+        let kind = BuildErrorKind::LoopPaths;
+        is_too_much.then_some(BuildError { kind, line })
+    })
 }
 
 /// Handles the warnings of a finished program as its author chose.

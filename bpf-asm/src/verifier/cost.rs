@@ -326,6 +326,10 @@ impl<'i> Walk<'i> {
                 let precise = size.map_or(0, |size| 3 << (size - 1));
                 let needs = state.earlier(Needs { precise, read: 0 });
                 self.jumps += 1;
+                if helper == Some(id::LOOP) {
+                    // The callback of a `#[program]`'s loop reports its exit in the first slot.
+                    state.store((Reg::R3, 1, 1), Source::Imm(0), self.linux, 0);
+                }
                 state.clobber();
                 if helper == Some(id::RINGBUF_RESERVE) && self.linux == Linux::V6_1 {
                     state.reserve(self.instructions);

@@ -78,22 +78,6 @@ fn a_loop_without_a_visible_bound_is_named() {
 }
 
 #[test]
-fn a_loop_that_the_verifier_would_give_up_on_is_named() {
-    #[program(Xdp)]
-    fn it(rows: u32) -> u32 {
-        let mut sum = 0;
-        for row in 0..rows {
-            for column in 0..1000 {
-                sum ^= row + column;
-            }
-        }
-        sum
-    }
-    refused(it(1000), "for row", "gives up after a million");
-    it(10).unwrap();
-}
-
-#[test]
 fn the_rules_of_the_builder_name_the_line() {
     #[program(Xdp)]
     fn it(is_large: bool) -> u32 {
@@ -209,15 +193,13 @@ fn a_slice_that_the_verifier_could_not_follow_is_refused() {
             0 => (if cpu() == 0 { packet } else { b"other" })[0].into(),
             1 => ctx.load_slice(0, &mut buffer[cpu() as usize..]).into(),
             2 => csum_diff(&[], packet, 0),
-            3 => packet.contains(&0).into(),
             _ => buffer.iter().map(|byte| byte + 1).skip(1).count() as u32,
         }
     }
     refused(it(0), "other", "on one path only");
     refused(it(1), "load_slice", "greatest start");
     refused(it(2), "csum_diff", "copy it to an array");
-    refused(it(3), "contains", "needs a bound");
-    refused(it(4), "skip", "last adapters");
+    refused(it(3), "skip", "last adapters");
 }
 
 #[test]

@@ -214,7 +214,7 @@ fn a_range_between_two_variables_ends_for_linux_6_1() {
 }
 
 #[test]
-fn a_loop_that_leaves_too_many_branches_unfinished_is_named() {
+fn a_loop_that_leaves_too_many_branches_unfinished_becomes_a_callback() {
     #[program(Xdp, otherwise = 0)]
     fn it(_ctx: &Ctx<Xdp>, bound: usize) -> u32 {
         let buffer = BUFFER.get_mut(0)?;
@@ -225,6 +225,6 @@ fn a_loop_that_leaves_too_many_branches_unfinished_is_named() {
         }
         1
     }
-    it(8000).unwrap();
-    assert_eq!(it(8300).unwrap_err().kind, BuildErrorKind::LoopPaths);
+    let callbacks = |bound| it(bound).unwrap().subprograms.len();
+    assert_eq!([8000, 8300].map(callbacks), [0, 1]);
 }

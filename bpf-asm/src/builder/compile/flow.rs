@@ -104,9 +104,9 @@ struct End {
     at: At,
 }
 
-/// By block, the points where pointers become invalid.
-fn ends(body: &Body, blocks: &[Block], order: &[BlockId]) -> Vec<Vec<End>> {
-    let moves = |op: &Op| match op {
+/// Whether an operation may move the packet.
+pub(in crate::builder) fn moves(body: &Body, op: &Op) -> bool {
+    match op {
         Op::Call {
             callee: Callee::Helper(number),
             args,
@@ -117,13 +117,17 @@ fn ends(body: &Body, blocks: &[Block], order: &[BlockId]) -> Vec<Vec<End>> {
             ..
         } => body.session.borrow().moves(*number),
         _ => false,
-    };
+    }
+}
+
+/// By block, the points where pointers become invalid.
+fn ends(body: &Body, blocks: &[Block], order: &[BlockId]) -> Vec<Vec<End>> {
     let mut ends = vec![Vec::new(); blocks.len()];
     for &block in order {
         for (place, (op, at)) in blocks[block].ops.iter().enumerate() {
             let root = match op {
                 Op::CloseRecord(number) => Root::Record(*number),
-                op if moves(op) => Root::Packet,
+                op if moves(body, op) => Root::Packet,
                 _ => continue,
             };
             ends[block].push(End {

@@ -83,10 +83,14 @@ impl<'f, T: Data> Lift<'f, &mut T> for Ptr<'f, T> {
     fn lift(self, writer: &mut Writer<'f>) -> Option<Ways> {
         writer.body.owns(self.body).then_some(())?;
         let memory = match self.base {
-            Base::Stack(buffer) => Memory {
-                offset: self.offset,
-                ..stack(T::TY, buffer)
-            },
+            Base::Stack(buffer) => {
+                // Nothing has written it yet. A buffer that only a loop names would last for one call of its callback.
+                writer.body.address(self.base, 0);
+                Memory {
+                    offset: self.offset,
+                    ..stack(T::TY, buffer)
+                }
+            }
             Base::Reg(_) => Memory::new(T::TY, Region::Unknown, self.base, self.offset),
         };
         Some(writer.way(Value::reference(Place::Memory(memory))))

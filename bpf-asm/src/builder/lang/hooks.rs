@@ -6,6 +6,7 @@ use super::bridge::{Lift, Lower};
 use super::callee::{Bpf, Code, Written, native};
 use super::copies::Region;
 use super::foreign::Origin;
+use super::hiding::Hiding;
 use super::invocations::Gives;
 use super::references::{Kinds, Learned};
 use super::types::{Be16, Be32, Data, Kernel, Typed};
@@ -20,7 +21,7 @@ use crate::builder::{
     program_for,
 };
 use crate::program::Program;
-use crate::target::Target;
+use crate::target::{Feature, Target};
 use crate::usdt::Probe;
 
 /// The context of a program for the hook `K`.
@@ -115,7 +116,16 @@ pub fn build<K: Kind, R: Verdict<K>>(
                 learned.hiding = more;
                 too_many_paths.get_or_insert(error);
             }
-            // Hiding adds code, so its own errors would mislead.
+            (BuildErrorKind::LoopPaths, None) if target.has(Feature::Callback) => {
+                if let Err(reason) = learned.callbacks.choose(error.line) {
+                    return Err(reason.unwrap_or(error));
+                }
+                learned.hiding = Hiding::Results;
+            }
+            (BuildErrorKind::StackOverflow { .. } | BuildErrorKind::NoHelper { .. }, _) => {
+                return Err(error);
+            }
+            // Hiding and callbacks add code, so their other errors would mislead.
             _ => return Err(too_many_paths.unwrap_or(error)),
         }
     }
@@ -131,6 +141,7 @@ impl Writer<'_> {
         self.discard_at_panics();
         self.avoid_spills();
         self.unlink_sums();
+        self.outline_loops();
         std::mem::take(&mut self.learned)
     }
 }

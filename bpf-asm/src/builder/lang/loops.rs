@@ -4,11 +4,10 @@ use super::hiding::Hiding;
 use super::tree::{Cmp, Expr, Op, Pattern, Source};
 use super::value::{Int, IntTy, Value};
 use super::writer::{Frame, Jumps, Ways, Writer};
-use crate::builder::error::BuildErrorKind;
 use crate::builder::ir::{self, BlockId, Operand};
-use crate::verifier::MOST_INSTRUCTIONS;
+use crate::builder::loops::MOST_CALLBACKS;
 
-/// A range that may be longer has no visible bound: its end is just any number of its type.
+/// A range that may be longer needs a callback, unless its end has a bound that the first pass misses.
 const MOST_VISIBLE: i128 = 1 << 15;
 
 /// The parts of a `for` loop.
@@ -48,7 +47,8 @@ impl Writer<'_> {
     ) -> Option<Ways> {
         let limit = self.limit(bound_of(frame, bound));
         frame.jumps.resize_with(label + 1, Jumps::default);
-        let mut ways = self.repeat(limit.bound, |writer, exits| {
+        let mut exits = Vec::new();
+        self.repeat(limit.bound, |writer| {
             let (yes, mut no) = writer.condition(frame, condition);
             exits.append(&mut no);
             let ways = match writer.join_blocks(yes).and_then(|()| writer.count(limit)) {
@@ -57,6 +57,7 @@ impl Writer<'_> {
             };
             writer.next(frame, label, ways)
         });
+        let mut ways = self.ways_of(exits, &Value::UNIT);
         ways.append(&mut frame.jumps[label].breaks);
         Some(ways)
     }
@@ -144,7 +145,12 @@ impl Writer<'_> {
         }
         let is_constant = start.constant().is_some() && end.constant().is_some();
         let limit = bound.filter(|bound| i128::from(*bound) < iterations);
-        if bound.is_none() && !is_constant && iterations > MOST_VISIBLE {
+        let most = if self.learned.is_thorough && self.may_choose_callbacks() {
+            i128::from(MOST_CALLBACKS - 1)
+        } else {
+            MOST_VISIBLE
+        };
+        if bound.is_none() && !is_constant && iterations > most {
             return self.fail("the verifier needs a bound for this loop: end the range with `n.min(64)` of an unsigned `n`, shorten the slice or use `take(64)`, or write `#[bound(64)]` before it");
         }
         let end = self.hidden(Hiding::Results, end);
@@ -167,19 +173,25 @@ impl Writer<'_> {
             ty.mask()
         };
         let times = limit.unwrap_or(iterations.try_into().unwrap_or(u64::MAX));
+        let is_followed = !self.is_callback();
         // Linux 6.1 sees a loop end only if a counter with a constant start is compared with a constant.
-        let is_open = limit.is_none() && start.constant().is_some() && !is_constant;
-        let guard = (limit.is_none() && start.constant().is_none()).then(|| self.limit(times));
+        let needs_end = is_followed && limit.is_none();
+        let is_open = needs_end && start.constant().is_some() && !is_constant;
+        let guard = (needs_end && start.constant().is_none()).then(|| self.limit(times));
         let limit = limit.map(|bound| self.limit(bound));
-        ways.append(&mut self.repeat(times, |writer, exits| {
+        let mut exits = Vec::new();
+        self.repeat(times, |writer| {
+            let exits = &mut exits;
             limit.map_or(Some(()), |limit| writer.count(limit))?;
             guard.map_or(Some(()), |guard| writer.count_or(guard, exits))?;
             let number = writer.snapshot(ty, counter, max);
-            if is_constant || is_open {
+            if is_followed && (is_constant || is_open) {
                 // The verifier knows the number in each iteration.
                 writer.track(number.operand, max);
             }
-            writer.inherit_exactness(number.operand, &[start.operand]);
+            if is_followed {
+                writer.inherit_exactness(number.operand, &[start.operand]);
+            }
             step(writer, number)?;
             if is_open {
                 writer.require(Cmp::Lt, number, ty.of(last), exits)?;
@@ -194,7 +206,8 @@ impl Writer<'_> {
             } else {
                 writer.require(Cmp::Lt, ty.with(Operand::Reg(counter)), end, exits)
             }
-        }));
+        });
+        ways.append(&mut self.ways_of(exits, &Value::UNIT));
         Some(ways)
     }
 
@@ -211,60 +224,6 @@ impl Writer<'_> {
     fn next(&mut self, frame: &mut Frame<'_>, label: usize, mut ways: Ways) -> Option<()> {
         ways.append(&mut frame.jumps[label].continues);
         self.join_blocks(ways.iter().map(|way| way.block))
-    }
-
-    /// Repeats the code of `write` wherever that goes on, at most `times` times. It adds the blocks
-    /// that leave the loop to its last argument.
-    fn repeat(
-        &mut self,
-        times: u64,
-        write: impl FnOnce(&mut Self, &mut Vec<BlockId>) -> Option<()>,
-    ) -> Ways {
-        let (body, before, mut exits) = (self.body, self.repeated, Vec::new());
-        let line = body.here().into();
-        body.session.borrow_mut().loops.push(line);
-        let (start, repeats) = body.in_loop(|| {
-            let start = body.block();
-            body.jump(start);
-            body.begin(start);
-            (
-                start,
-                write(self, &mut exits).map(|()| body.jump(start)).is_some(),
-            )
-        });
-        if repeats {
-            let once = self
-                .instructions_from(start)
-                .saturating_add(self.repeated - before);
-            let instructions = once.saturating_mul(times);
-            self.repeated = self
-                .repeated
-                .saturating_add(instructions.saturating_sub(once));
-            if instructions > MOST_INSTRUCTIONS {
-                body.fail(BuildErrorKind::LoopCost {
-                    iterations: times,
-                    instructions,
-                });
-            }
-        }
-        self.ways_of(exits, &Value::UNIT)
-    }
-
-    /// An estimate of the instructions in this block and the later ones. Most copies need none.
-    fn instructions_from(&self, block: BlockId) -> u64 {
-        let state = self.body.state.borrow();
-        let each = state.blocks[block..].iter().map(|block| {
-            let ops = block
-                .ops
-                .iter()
-                .filter(|(op, _)| !matches!(op, ir::Op::Copy { .. }));
-            ops.count()
-                + usize::from(matches!(
-                    block.end,
-                    Some((ir::Terminator::Branch { .. }, _))
-                ))
-        });
-        each.sum::<usize>() as u64
     }
 
     fn limit(&self, bound: u64) -> Limit {

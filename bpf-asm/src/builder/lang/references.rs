@@ -142,6 +142,7 @@ pub(super) struct Learned {
     /// Whether the program was refused without the analyses that take time: of live buffers, and of assigned numbers.
     pub(super) is_thorough: bool,
     pub(super) hiding: super::hiding::Hiding,
+    pub(super) callbacks: super::callbacks::Callbacks,
 }
 
 impl Writer<'_> {

@@ -17,9 +17,13 @@ struct Target {
 }
 
 /// The targets of each register, on any path.
-struct Pointers(Vec<Vec<Target>>);
+pub(super) struct Pointers(Vec<Vec<Target>>);
 
 impl Pointers {
+    pub(super) fn buffers(&self, base: Base) -> impl Iterator<Item = usize> + use<> {
+        self.of(base).into_iter().map(|target| target.buffer)
+    }
+
     fn of(&self, base: Base) -> Vec<Target> {
         match base {
             Base::Stack(buffer) => vec![Target {
@@ -92,7 +96,7 @@ impl Writer<'_> {
         buffers
     }
 
-    fn pointer_targets(&self) -> Pointers {
+    pub(super) fn pointer_targets(&self) -> Pointers {
         let (state, mut has_grown) = (self.body.state.borrow(), true);
         let mut pointers = Pointers(vec![Vec::new(); state.regs.len()]);
         while std::mem::take(&mut has_grown) {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::reloads::Point;
 use super::writer::Writer;
+use crate::builder::body::State;
 use crate::builder::compile::targets;
 use crate::builder::ir::{Arg, Base, Block, Callee, Op, Operand, Reg};
 
@@ -22,7 +23,7 @@ enum Holder {
 }
 
 /// The bases that an operation names.
-fn bases(op: &mut Op) -> Vec<&mut Base> {
+pub(super) fn bases(op: &mut Op) -> Vec<&mut Base> {
     match op {
         Op::Load { base, .. }
         | Op::Store { base, .. }
@@ -180,16 +181,24 @@ impl Writer<'_> {
             groups.resize(groups.len().max(group_of[buffer] + 1), Vec::new());
             groups[group_of[buffer]].push(buffer);
         }
-        state.buffers = groups.iter().map(|group| state.buffers[group[0]]).collect();
-        state
-            .key_buffers
-            .values_mut()
-            .for_each(|buffer| *buffer = group_of[*buffer]);
-        let ops = state.blocks.iter_mut().flat_map(|block| &mut block.ops);
-        for base in ops.flat_map(|(op, _)| bases(op)) {
-            if let Base::Stack(buffer) = base {
-                *buffer = group_of[*buffer];
-            }
+        let kept: Vec<usize> = groups.iter().map(|group| group[0]).collect();
+        renumber_buffers(state, &kept, |buffer| Some(group_of[buffer]));
+    }
+}
+
+/// Keeps only some buffers. `number_of` gives the place in that list that stands for a buffer, unless no code that runs names it.
+pub(super) fn renumber_buffers(
+    state: &mut State,
+    kept: &[usize],
+    number_of: impl Fn(usize) -> Option<usize>,
+) {
+    state.buffers = kept.iter().map(|buffer| state.buffers[*buffer]).collect();
+    let renumber = |buffer: &mut usize| number_of(*buffer).map(|number| *buffer = number).is_some();
+    state.key_buffers.retain(|_, buffer| renumber(buffer));
+    let ops = state.blocks.iter_mut().flat_map(|block| &mut block.ops);
+    for base in ops.flat_map(|(op, _)| bases(op)) {
+        if let Base::Stack(buffer) = base {
+            renumber(buffer);
         }
     }
 }

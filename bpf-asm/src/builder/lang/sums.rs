@@ -77,7 +77,7 @@ impl Writer<'_> {
         }
     }
 
-    fn is_pointer(&self, register: Reg) -> bool {
+    pub(super) fn is_pointer(&self, register: Reg) -> bool {
         self.body.state.borrow().regs[register as usize].pointer
     }
 

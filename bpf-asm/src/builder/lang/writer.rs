@@ -97,8 +97,8 @@ pub struct Writer<'f> {
     pub(super) record_bytes: HashMap<Reg, usize>,
     /// Variables that a helper writes through a copy in memory.
     pub(super) lent: Vec<(Place, Memory)>,
-    /// The instructions that the verifier follows more than once, counted for each repetition.
-    pub(super) repeated: u64,
+    /// The loops that become callbacks, inner ones first.
+    pub(super) marked: Vec<super::callbacks::Marked>,
     /// The packet's ends, as they were loaded last.
     pub(super) packet: Option<super::packets::Ends>,
     pub(super) pointers: HashMap<Reg, Pointer>,
@@ -147,7 +147,7 @@ impl<'f> Writer<'f> {
             depths: HashMap::new(),
             record_bytes: HashMap::new(),
             lent: Vec::new(),
-            repeated: 0,
+            marked: Vec::new(),
             packet: None,
             pointers: HashMap::new(),
             constants: Vec::new(),

@@ -278,8 +278,8 @@ macro_rules! entry {
             }
         }
 
-        #[program(Xdp, otherwise = XDP_ABORTED, target = &crate::Target::common().without_path_check())]
-        pub fn entry(ctx: &Ctx<Xdp>) -> u32 {
+        #[program(Xdp, otherwise = XDP_ABORTED, target = target)]
+        pub fn entry(ctx: &Ctx<Xdp>, target: &crate::Target) -> u32 {
             let words = ctx.packet::<[u64; 4]>(0)?;
             if build_time!($seed % 2 == 1) {
                 crowd();

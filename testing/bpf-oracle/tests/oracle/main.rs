@@ -32,7 +32,7 @@ use bpf_asm::verifier::{MOST_INSTRUCTIONS, cost};
 type Case = (
     u64,
     fn(u64, u64, u64) -> u64,
-    fn() -> Result<Program, BuildError>,
+    fn(&Target) -> Result<Program, BuildError>,
     &'static str,
 );
 
@@ -64,6 +64,31 @@ fn silence_native_panics() {
             }
         }));
     });
+}
+
+/// A program with its loops in place, and with them as callbacks if it has any. A few need more stack than there is.
+fn versions(
+    build: impl Fn(&Target) -> Result<Program, BuildError>,
+) -> Result<Vec<Program>, BuildError> {
+    let target = Target::common().without_path_check();
+    let mut versions = Vec::new();
+    for target in [target.clone(), target.with_all_loops_as_callbacks()] {
+        match build(&target) {
+            Ok(program) if versions.is_empty() || has_callbacks(&program) => versions.push(program),
+            Ok(_) => {}
+            Err(error) => match error.kind {
+                BuildErrorKind::StackOverflow { .. } | BuildErrorKind::TooManyFrames { .. } => {
+                    break;
+                }
+                _ => return Err(error),
+            },
+        }
+    }
+    Ok(versions)
+}
+
+fn has_callbacks(program: &Program) -> bool {
+    !program.subprograms.is_empty()
 }
 
 fn random(seed: u64, number: u64) -> u64 {
@@ -98,21 +123,16 @@ fn runs(&(seed, native, ..): &Case) -> Vec<(Vec<u8>, Outcome)> {
     (0..RUNS).map(run).collect()
 }
 
-/// The cases with their programs. A few need more stack than there is.
+/// The cases with their programs.
 static PROGRAMS: LazyLock<Vec<(&Case, Program)>> = LazyLock::new(|| {
-    let built =
-        generated::CASES
-            .iter()
-            .filter_map(|case @ (seed, _, program, text)| match program() {
-                Ok(program) => Some((case, program)),
-                Err(BuildError {
-                    kind: BuildErrorKind::StackOverflow { .. },
-                    ..
-                }) => None,
-                Err(error) => panic!("ORACLE_SEEDS={seed}..{}: {error}\n{text}", seed + 1),
-            });
-    let built: Vec<_> = built.collect();
-    let (all, refused) = (generated::CASES.len(), generated::CASES.len() - built.len());
+    let (mut built, mut refused) = (Vec::new(), 0);
+    for case @ (seed, _, build, text) in generated::CASES {
+        let programs = versions(build)
+            .unwrap_or_else(|error| panic!("ORACLE_SEEDS={seed}..{}: {error}\n{text}", seed + 1));
+        refused += usize::from(programs.is_empty());
+        built.extend(programs.into_iter().map(|program| (case, program)));
+    }
+    let all = generated::CASES.len();
     println!("{all} seeds, {refused} of them too large for the stack");
     assert!(refused <= all.div_ceil(10));
     built
@@ -136,7 +156,8 @@ fn check(
 fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
     let (mut ended, mut panicked) = (0, 0);
     for (case, program) in PROGRAMS.clone() {
-        let plain = Harness::new([Target::rbpf().lower(&program).unwrap()]).unwrap();
+        let plain = (!has_callbacks(&program))
+            .then(|| Harness::new([Target::rbpf().lower(&program).unwrap()]).unwrap());
         let harness = Harness::new([program]).unwrap();
         for (packet, expected) in runs(case) {
             let ran = harness
@@ -148,6 +169,7 @@ fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
                 ran.map(|it| (it.verdict, it.packet)),
                 &expected,
             );
+            let Some(plain) = &plain else { continue };
             let ran = rbpf::run(
                 plain.machine(),
                 plain.program("entry").unwrap(),
@@ -169,6 +191,20 @@ fn random_functions_agree_with_rustc_on_the_interpreter_and_on_rbpf() {
     }
     println!("{ended} runs ended with a result, {panicked} with a panic");
     assert!(ended > panicked || generated::CASES.len() == 1);
+}
+
+#[test]
+fn many_random_functions_also_run_with_callbacks() {
+    let plain = PROGRAMS.iter().map(|(_, program)| program);
+    let with_references = memory::PROGRAMS.iter().map(|(.., program)| program);
+    for programs in [Vec::from_iter(plain), Vec::from_iter(with_references)] {
+        let count = programs
+            .iter()
+            .filter(|program| has_callbacks(program))
+            .count();
+        println!("{count} of {} programs have callbacks", programs.len());
+        assert!(count >= programs.len() / 8);
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::panic::catch_unwind;
 use std::sync::LazyLock;
 
 use aya::programs::{TestRun, TestRunOptions};
-use bpf_asm::builder::{BuildError, BuildErrorKind};
+use bpf_asm::builder::BuildError;
 use bpf_asm::harness::Harness;
 use bpf_asm::interpreter::EventInput;
 use bpf_asm::lang::*;
@@ -75,7 +75,7 @@ pub(crate) struct Case {
     pub(crate) seed: u64,
     pub(crate) may_panic: bool,
     pub(crate) native: fn(&mut native::Block, &mut native::Long, &native::Block, u64, u64) -> u64,
-    pub(crate) build: fn(Layout, Block) -> Result<Program, BuildError>,
+    pub(crate) build: fn(&Target, Layout, Block) -> Result<Program, BuildError>,
     pub(crate) text: &'static str,
 }
 
@@ -88,12 +88,8 @@ fn state_in(ctx: &Ctx<Xdp>, kind: u8) -> Option<&mut State> {
     }
 }
 
-fn target() -> Target {
-    Target::common().without_path_check()
-}
-
-#[program(Xdp, otherwise = XDP_ABORTED, name = "entry", target = &target())]
-fn scattered<F: Forms>(ctx: &Ctx<Xdp>, layout: Layout, known: Block) -> u32 {
+#[program(Xdp, otherwise = XDP_ABORTED, name = "entry", target = target)]
+fn scattered<F: Forms>(ctx: &Ctx<Xdp>, target: &Target, layout: Layout, known: Block) -> u32 {
     if layout.0 == STACK {
         crowd();
     }
@@ -122,8 +118,8 @@ fn scattered<F: Forms>(ctx: &Ctx<Xdp>, layout: Layout, known: Block) -> u32 {
     XDP_PASS
 }
 
-#[program(Xdp, otherwise = XDP_ABORTED, name = "entry", target = &target())]
-fn in_ring<F: Forms>(ctx: &Ctx<Xdp>) -> u32 {
+#[program(Xdp, otherwise = XDP_ABORTED, name = "entry", target = target)]
+fn in_ring<F: Forms>(ctx: &Ctx<Xdp>, target: &Target) -> u32 {
     let (packet, record) = (state_in(ctx, PACKET)?, RECORDS.record::<State>()?);
     *record = *packet;
     record.words[0] = F::call(&mut record.p, &mut record.q, &record.r, record.words);
@@ -132,8 +128,8 @@ fn in_ring<F: Forms>(ctx: &Ctx<Xdp>) -> u32 {
     XDP_PASS
 }
 
-#[program(Tracepoint(""), name = "entry", target = &target())]
-fn traced<F: Forms>(ctx: &Ctx<Tracepoint>, kind: u8) {
+#[program(Tracepoint(""), name = "entry", target = target)]
+fn traced<F: Forms>(ctx: &Ctx<Tracepoint>, target: &Target, kind: u8) {
     let (state, mut copy) = (STATE.get_mut(), build_time!(Block::zeroed()));
     let r = match kind {
         CONTEXT => &ctx.record::<State>().r,
@@ -146,11 +142,15 @@ fn traced<F: Forms>(ctx: &Ctx<Tracepoint>, kind: u8) {
     state.words[0] = F::call(&mut state.p, &mut state.q, r, state.words);
 }
 
-pub(crate) fn build<F: Forms>(layout: Layout, r: Block) -> Result<Program, BuildError> {
+pub(crate) fn build<F: Forms>(
+    target: &Target,
+    layout: Layout,
+    r: Block,
+) -> Result<Program, BuildError> {
     match layout.2 {
-        RING => in_ring::<F>(),
-        CONTEXT | KERNEL | USER => traced::<F>(layout.2),
-        _ => scattered::<F>(layout, r),
+        RING => in_ring::<F>(target),
+        CONTEXT | KERNEL | USER => traced::<F>(target, layout.2),
+        _ => scattered::<F>(target, layout, r),
     }
 }
 
@@ -220,15 +220,18 @@ pub(crate) static PROGRAMS: LazyLock<Vec<(&Case, Layout, Program)>> = LazyLock::
             &LAYOUTS
         };
         for &layout in layouts {
-            match (case.build)(layout, random(case.seed)) {
-                Ok(program) => built.push((case, layout, program)),
-                Err(error) if matches!(error.kind, BuildErrorKind::StackOverflow { .. }) => {
-                    let forms: Vec<_> = case.forms().collect();
-                    println!("seed {}, layout {layout:?}, {forms:?}: {error}", case.seed);
-                    too_large += 1
-                }
-                Err(error) => panic!("{}", case.report(layout, &error.to_string())),
+            let programs =
+                crate::versions(|target| (case.build)(target, layout, random(case.seed)))
+                    .unwrap_or_else(|error| panic!("{}", case.report(layout, &error.to_string())));
+            if programs.is_empty() {
+                let forms: Vec<_> = case.forms().collect();
+                println!(
+                    "seed {}, layout {layout:?}, {forms:?}: too large for the stack",
+                    case.seed
+                );
+                too_large += 1;
             }
+            built.extend(programs.into_iter().map(|program| (case, layout, program)));
         }
     }
     println!(
