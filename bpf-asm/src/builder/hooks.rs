@@ -308,7 +308,9 @@ pub(super) fn check_attach(body: &Body, kind: ProgramKind, attach: &str) {
             let named = attach.rsplit_once(':').is_some_and(|(path, function)| {
                 path.starts_with('/') && !function.is_empty() && !path.contains(char::is_control)
             });
-            (!named).then_some("say the file by its whole path, a colon and the function")
+            (!named).then_some(
+                "say the file by its whole path, a colon and the function; or write `\"\"`, and let the loader find a library by `attach_to`",
+            )
         }
         Attach::TracepointOfCategory => {
             let named = attach.split_once('/').is_some_and(|(category, name)| {

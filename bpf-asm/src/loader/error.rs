@@ -78,6 +78,8 @@ fn remedy(error: &(dyn Error + 'static)) -> &'static str {
         causes(error).filter_map(|cause| cause.downcast_ref::<std::io::Error>());
     if system_errors.any(|error| error.kind() == std::io::ErrorKind::PermissionDenied) {
         "; this needs root, and a kernel that allows the hook"
+    } else if causes(error).any(|cause| cause.to_string() == "tracefs not found") {
+        "; run `mount -t tracefs tracefs /sys/kernel/tracing`"
     } else {
         ""
     }

@@ -35,6 +35,9 @@ mod bpf {
 
     #[program(RawTracepoint(""))]
     pub(super) fn unplaced() {}
+
+    #[program(Tracepoint(""))]
+    pub(super) fn traces() {}
 }
 
 /// Asserts what `main` would print.
@@ -93,6 +96,15 @@ fn the_kernel_s_refusals_name_the_program_and_the_place() {
     says(
         tool.unplaced.attach_to("no_such_event"),
         &["attach `unplaced` to no_such_event"],
+    );
+    let missing = tool
+        .traces
+        .attach_to("no/such_event")
+        .unwrap_err()
+        .to_string();
+    assert!(
+        missing.contains("events/no/such_event") || missing.contains("`mount -t tracefs"),
+        "{missing}"
     );
     says(tool.fails.run(&[]), &["run `fails`"]);
     says(

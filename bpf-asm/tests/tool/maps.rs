@@ -27,7 +27,7 @@ mod relay {
         let value = QUEUE.remove()?;
         STACK.insert(&value);
         RING.send(&value.to_le_bytes()[..3], 0);
-        SAMPLES.send(ctx, &value.to_le_bytes());
+        SAMPLES.send(ctx, bytes_of(&u64::from(value)));
         KNOWN.may_contain(&value).into()
     }
 
@@ -63,7 +63,12 @@ fn values_and_records_pass_between_user_space_and_a_program() {
         // The two runs may have had different CPUs.
         let mut samples = [(); 2].map(|()| tool.samples.receive().unwrap().unwrap());
         samples.sort();
-        assert_eq!(samples, [[1, 0, 0, 0], [2, 0, 0, 0]]);
+        // The kernel pads them.
+        assert_eq!(
+            samples.each_ref().map(|bytes| u64::from_prefix(bytes)),
+            [Some(1), Some(2)]
+        );
+        assert_eq!(<[u64; 2]>::from_prefix(&samples[0]), None);
         assert_eq!(tool.samples.receive().unwrap(), None);
     }
 }

@@ -71,6 +71,11 @@ pub trait Data: Stored + Typed<Static = Self> + Shaped + Copy {
         (bytes.len() == size_of::<Self>()).then(|| Self::read_from(bytes))
     }
 
+    /// The value at the start of these bytes, if there are enough. This suits a record that is padded, or has more after a header.
+    fn from_prefix(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes.get(..size_of::<Self>())?)
+    }
+
     /// The value whose bytes are all 0. In a program, write `build_time!(T::zeroed())`.
     #[must_use]
     fn zeroed() -> Self {

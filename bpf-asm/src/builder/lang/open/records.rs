@@ -27,7 +27,7 @@ macro_rules! opens {
 opens! { PerfEventArray RingBuf }
 
 impl Records {
-    /// Takes the oldest record, without waiting for one. [`Data::from_bytes`](crate::lang::Data::from_bytes) gives it a type.
+    /// Takes the oldest record, without waiting for one. [`Data::from_prefix`](crate::lang::Data::from_prefix) gives it a type.
     ///
     /// # Errors
     /// The interpreter refuses.
