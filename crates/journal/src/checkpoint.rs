@@ -56,7 +56,7 @@ impl<F: Files> CheckpointWriter<F> {
         let front = CheckpointHeader {
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
-            digest: checkpoint.digest,
+            digest: checkpoint.content_digest(),
             length: checkpoint.content.length(),
             piece,
         };

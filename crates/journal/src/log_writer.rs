@@ -149,7 +149,8 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
     }
 
     fn is_due(&self, checkpoint: &StoredCheckpoint) -> bool {
-        let (length, is_long) = (checkpoint.content.length(), self.log.bounds.is_long);
+        let length = checkpoint.content.estimated_length();
+        let is_long = self.log.bounds.is_long;
         // A second snapshot would take memory, and one that waits frees no room.
         let is_busy = self.is_checkpointing();
         // A short log has to keep its bound, so it waits for room.
@@ -293,7 +294,7 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
                 while let Some(running) = &self.running
                     && self.log.outruns_checkpoint(
                         self.checkpointer.written(),
-                        running.content.length(),
+                        running.content.estimated_length(),
                         self.checkpointer.room_for_log(),
                     )
                 {

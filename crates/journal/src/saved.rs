@@ -152,7 +152,7 @@ pub fn write_saved<F: Files>(
     let shown = Shown {
         op: checkpoint.op,
         log_digest: checkpoint.log_digest,
-        digest: checkpoint.digest,
+        digest: checkpoint.content_digest(),
         length: checkpoint.content.length(),
     };
     let bytes = log.len() as u64;

@@ -338,6 +338,12 @@ impl StateMachine for Machine {
         self.read_at(0, op)
     }
 
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(elapsed, op)
+    }
+
+    fn before_restore(&mut self, _: &Context) {}
+
     fn elapsed_from_level(&self) -> Option<u32> {
         self.store().elapsed_from_level()
     }

@@ -13,6 +13,7 @@ use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
 use crate::log::Log;
+use crate::progress::OnProgress;
 use crate::role::OnRole;
 use crate::stop::Stop;
 
@@ -82,6 +83,8 @@ pub struct Options {
     pub reload: Option<Reload>,
     /// Called when the replica's role or the group's primary changes.
     pub on_role: Vec<OnRole>,
+    /// Called after each turn. A backup then executes each committed op at once.
+    pub on_progress: Option<OnProgress>,
     /// How long a watchdog of the service manager waits; `None`: as long as the manager says, in
     /// disk mode ten seconds at most, times the timeout factor. If the manager has no watchdog, there is none.
     pub watchdog: Option<Duration>,
@@ -126,6 +129,7 @@ impl Options {
             log: None,
             reload: None,
             on_role: Vec::new(),
+            on_progress: None,
             watchdog: None,
             handle_signals: false,
         }

@@ -47,6 +47,7 @@ use crate::key_files;
 use crate::linux::{Linux, Outgoing, Streaming};
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
+use crate::progress::OnProgress;
 use crate::reactor::{CLIENT, Reactor, Ready, Source};
 use crate::redis_port::RedisPort;
 use crate::role::RoleWatch;
@@ -84,6 +85,7 @@ pub struct Process<'m> {
     require_client_key: bool,
     reload: Option<Reload>,
     roles: RoleWatch,
+    on_progress: Option<OnProgress>,
     coming: Coming,
     moving: Moving,
     resolving: Resolving,
@@ -213,6 +215,9 @@ impl<'m> Process<'m> {
             })?;
         drop(reading);
         driver.withhold_replacement(moving.is_pending());
+        if options.on_progress.is_some() {
+            driver.follow_log();
+        }
         if options.declines_lease {
             driver.decline_lease();
         }
@@ -274,6 +279,7 @@ impl<'m> Process<'m> {
             require_client_key: options.require_client_key,
             reload: options.reload,
             roles: RoleWatch::new(options.on_role),
+            on_progress: options.on_progress,
             coming: Coming::begin(now),
             moving,
             resolving: Resolving::new(options.resolver, now),
@@ -391,7 +397,7 @@ impl<'m> Process<'m> {
     /// Keeps the error of a removal for the end of the drain. The core of a removed replica can go on taking turns.
     fn defer_removal(&mut self, error: RunError) -> Result<(), RunError> {
         let is_removal = matches!(error, RunError::Stopped(Stopped::Removed { .. }));
-        if !is_removal || self.driver.core().snapshot().status != Status::Removed {
+        if !is_removal || self.driver.core().summary().status != Status::Removed {
             return Err(error);
         }
         self.removal = Some(error);
@@ -484,7 +490,7 @@ impl<'m> Process<'m> {
             .leaving
             .as_ref()
             .filter(|_| self.leased_until <= clock::now())?;
-        match leaving.verdict(clock::now(), &self.driver.core().snapshot()) {
+        match leaving.verdict(clock::now(), &self.driver.core().summary()) {
             Verdict::Stay => None,
             Verdict::Go => {
                 tracing::info!("leaving");
@@ -587,6 +593,9 @@ impl<'m> Process<'m> {
         let core = self.driver.core();
         let (leads, op, commit) = (core.is_in_office(), core.op(), core.commit());
         (self.linux.commit_times).look(self.driver.now(), leads, op, commit);
+        if let Some(on_progress) = &self.on_progress {
+            on_progress.report(&self.driver);
+        }
         self.roles.update(core);
         self.look_around(ready);
         Ok(())
@@ -598,10 +607,10 @@ impl<'m> Process<'m> {
         if ready.has(Source::Background) {
             self.background.poll();
             // A task that gets its answer may ask again, or another one for the first time.
-            while let Ok(ask) = self.questions.try_recv() {
+            while let Ok((purpose, ask)) = self.questions.try_recv() {
                 let more = self.port.iter().flat_map(|port| port.metrics());
                 // The connection may be gone already.
-                let _ = ask.try_send((self.linux.report(&self.driver), more.collect()));
+                let _ = ask.try_send((self.linux.report(&self.driver, purpose), more.collect()));
                 self.background.poll();
             }
         }
@@ -610,7 +619,7 @@ impl<'m> Process<'m> {
             self.linux.supervisor.status(now, &line);
         }
         if self.coming.deadline().is_some() || !self.was_normal {
-            let status = self.driver.core().snapshot().status;
+            let status = self.driver.core().summary().status;
             let silent = self.driver.gate().is_some();
             if status == Status::Normal && !silent && !self.was_normal {
                 self.was_normal = true;

@@ -30,7 +30,16 @@ pub use machine::available_memory;
 const ANSWER: Duration = Duration::from_millis(300);
 
 /// A connection that waits for the report.
-pub type Ask = Sender<(StatusReport, Vec<Metric>)>;
+pub type Ask = (Purpose, Sender<(StatusReport, Vec<Metric>)>);
+
+/// The use of a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// All of it is shown.
+    Status,
+    /// Health checks and metrics, which are frequent and don't need the state's digest.
+    Monitoring,
+}
 
 /// A metric without labels that the report lacks: its name after `electrode_`, its help, and its value. It is
 /// a counter if the name ends with `_total`.
@@ -57,18 +66,18 @@ impl Site {
 
     /// This replica's report.
     async fn report(&self) -> StatusReport {
-        self.scrape().await.0
+        self.scrape(Purpose::Monitoring).await.0
     }
 
     async fn metrics(&self) -> String {
-        let (report, mut more) = self.scrape().await;
+        let (report, mut more) = self.scrape(Purpose::Monitoring).await;
         more.extend(self.machine.metrics().await);
         render(&report, &more)
     }
 
-    async fn scrape(&self) -> (StatusReport, Vec<Metric>) {
+    async fn scrape(&self, purpose: Purpose) -> (StatusReport, Vec<Metric>) {
         let (send, receive) = bounded(1);
-        let _ = self.ask.send(send).await;
+        let _ = self.ask.send((purpose, send)).await;
         receive.recv().await.unwrap_or_default()
     }
 
@@ -127,7 +136,7 @@ impl Site {
                 Err(error) => Response::text("500 Internal Server Error", format!("{error}\n")),
             },
             "/status.json" => {
-                let report = serde_json::to_string(&self.report().await);
+                let report = serde_json::to_string(&self.scrape(Purpose::Status).await.0);
                 typed("application/json", report.unwrap_or_default())
             }
             _ => Response::text(

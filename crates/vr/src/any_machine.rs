@@ -5,7 +5,7 @@ mod snapshot;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::any::Any;
+use core::any::{Any, TypeId};
 use core::fmt::{self, Debug};
 use core::hash::{Hash, Hasher};
 use core::ops::{Deref, DerefMut};
@@ -96,6 +96,9 @@ impl Debug for AnyMachine<'_> {
 pub trait Erased: CoreMachine<Snapshot = AnySnapshot> {
     #[doc(hidden)]
     fn inspectable(&self) -> &dyn Inspectable;
+
+    /// Whether a snapshot is a copy of all bytes, and so takes time that grows with the state.
+    fn copies_state(&self) -> bool;
 }
 
 /// A state machine of a test.
@@ -137,6 +140,10 @@ impl<S: StateMachine> Erased for Wrapper<S> {
         let inspect = self.inspect.expect("a test wraps it by `inspectable`");
         inspect(&self.machine)
     }
+
+    fn copies_state(&self) -> bool {
+        TypeId::of::<S::Snapshot>() == TypeId::of::<Vec<u8>>()
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -174,6 +181,14 @@ impl<S: StateMachine> StateMachine for Wrapper<S> {
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
         self.machine.read(op)
+    }
+
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.machine.timed_read(elapsed, op)
+    }
+
+    fn before_restore(&mut self, last: &Context) {
+        self.machine.before_restore(last);
     }
 
     fn elapsed_from_level(&self) -> Option<u32> {
@@ -237,7 +252,7 @@ impl<S: StateMachine> CoreMachine for Wrapper<S> {
     fn read_at(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
         match self.machine.as_core() {
             Some(core) => core.read_at(elapsed, op),
-            None => self.run_read(|machine| machine.read(op)),
+            None => self.run_read(|machine| machine.timed_read(elapsed, op)),
         }
     }
 

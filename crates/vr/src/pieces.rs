@@ -49,6 +49,30 @@ pub trait Pieces: Clone + Default + Debug + Send + Sync + 'static {
     /// Equal states have equal digests, and others don't. A rebuilt snapshot is used only if it has the
     /// original's digest. The time that this takes must not grow with the state.
     fn digest(&self) -> Digest;
+
+    /// `Some` if another thread has to encode this snapshot first. Until [`Pieces::prepare`] returns true, `length`, `digest`
+    /// and `piece` then wait for that, so the replica's thread doesn't call them. The number is an estimate of the length.
+    #[doc(hidden)]
+    fn deferred_length(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether these methods return at once. If not, a deferred snapshot begins the work, and is asked again later.
+    #[doc(hidden)]
+    fn prepare(&self, needed: Needed) -> bool {
+        let _ = needed;
+        true
+    }
+}
+
+/// The methods of a deferred snapshot that are about to be called.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needed {
+    /// Its length and its digest.
+    Digest,
+    /// Those and its bytes.
+    Bytes,
 }
 
 /// The digests' key: fixed, since all replicas have to agree and the wire's authenticator keeps
@@ -66,6 +90,43 @@ pub(crate) fn digest_of_numbered(number: u64, bytes: &[u8]) -> Digest {
     hasher.write_u64(number.to_le());
     // `hash` goes on from what was written, and is faster than another `write`.
     Digest(hasher.hash(bytes))
+}
+
+/// The length and the digest that a `Vec<u8>` has, for bytes that come in chunks.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct RunningDigest {
+    length: u64,
+    hasher: SipHasher13,
+}
+
+impl Default for RunningDigest {
+    fn default() -> RunningDigest {
+        RunningDigest {
+            length: 0,
+            hasher: SipHasher13::new_with_keys(KEY.0, KEY.1),
+        }
+    }
+}
+
+impl RunningDigest {
+    /// Takes the next bytes.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.length += bytes.len() as u64;
+        self.hasher.write(bytes);
+    }
+
+    /// The number of bytes so far.
+    #[must_use]
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Their digest.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        Digest(self.hasher.finish())
+    }
 }
 
 impl Pieces for Vec<u8> {
@@ -289,6 +350,15 @@ impl<A: Pieces, B: Pieces> Pieces for Joined<A, B> {
     fn digest(&self) -> Digest {
         let digests = [self.first.digest(), self.second.digest()];
         digest_of(&digests.map(|digest| digest.0.to_le_bytes()).concat())
+    }
+
+    /// Only the second part may be deferred, since the front has the length of the first.
+    fn deferred_length(&self) -> Option<u64> {
+        Some(self.second.deferred_length()? + self.front.length() + self.first.length())
+    }
+
+    fn prepare(&self, needed: Needed) -> bool {
+        self.second.prepare(needed)
     }
 }
 

@@ -264,12 +264,35 @@ impl<'m> Replica<'m> {
     /// The replica's state for people.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let state = self.machine.snapshot();
+        let (state_bytes, state_digest) = self.measure_state(u64::MAX);
         Snapshot {
-            state_bytes: state.length(),
-            state_digest: state.digest(),
+            state_bytes,
+            state_digest: state_digest.unwrap_or(Digest(0)),
             ..self.summary()
         }
+    }
+
+    /// The state's length and digest. If that takes encoding the state, it is only done for a state that last had fewer
+    /// bytes than `copy_below`. Otherwise the length is the last known one, and the digest is that of a sample at this op.
+    #[must_use]
+    pub fn measure_state(&self, copy_below: u64) -> (u64, Option<Digest>) {
+        let known = self.retention.state_bytes;
+        let is_quick = !self.machine.copies_state() || known < copy_below;
+        let state = is_quick.then(|| self.machine.snapshot());
+        let sampled = self.integrity.sample_at(self.commit);
+        let Some(state) = state else {
+            return (known, sampled);
+        };
+        match state.deferred_length() {
+            Some(estimate) => (estimate, sampled),
+            None => (state.length(), Some(state.digest())),
+        }
+    }
+
+    /// The number and the times of the last executed op, as its state machine sees them.
+    #[must_use]
+    pub fn last_executed(&self) -> crate::Context {
+        self.clock.last(self.commit)
     }
 
     /// The same with 0 for the state's length and digest, which cost a snapshot of the state machine.

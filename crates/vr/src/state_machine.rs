@@ -47,6 +47,13 @@ pub trait StateMachine {
         let _ = op;
         None
     }
+    /// The result of a read that depends on the time. Replicas call this, and by default it calls
+    /// [`StateMachine::read`]. `elapsed` is [`Context::elapsed`] as of now. It may be later than the last op's, and a few
+    /// milliseconds later than the next op's.
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        let _ = elapsed;
+        self.read(op)
+    }
     /// The level of operations from which [`Context::elapsed`] ignores steps of the wall clock.
     /// `None`: the state machine doesn't need that. A state machine that is already deployed has to
     /// name a new level, since its earlier releases can't follow such a log.
@@ -103,6 +110,11 @@ pub trait StateMachine {
     /// # Errors
     /// The snapshot doesn't belong to this kind of state machine.
     fn restore(&mut self, snapshot: Self::Snapshot) -> Result<(), RestoreError>;
+    /// The snapshot of the next [`StateMachine::restore`] was taken after this op.
+    #[doc(hidden)]
+    fn before_restore(&mut self, last: &Context) {
+        let _ = last;
+    }
     /// The same state machine with its internal methods. Only the state machines that ship have them.
     #[doc(hidden)]
     fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Self::Snapshot>> {

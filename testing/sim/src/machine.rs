@@ -330,6 +330,12 @@ impl StateMachine for Ledger {
         self.read_at(0, op)
     }
 
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(elapsed, op)
+    }
+
+    fn before_restore(&mut self, _: &Context) {}
+
     fn snapshot(&self) -> Joined<Vec<u8>, Kv> {
         let mut numbers = vec![self.executed, self.time.0, self.flaw];
         for (client, number) in &self.latest {

@@ -121,6 +121,11 @@ impl Exchange {
 }
 
 impl Driver<'_> {
+    /// Has a backup execute each committed op at once, for a program that follows the log and has no local client.
+    pub fn follow_log(&mut self) {
+        self.local.interest.follows_log = true;
+    }
+
     /// Polls the local client, and takes a turn for its requests. Call it after each [`Driver::turn`].
     pub fn serve<Y: System>(
         &mut self,

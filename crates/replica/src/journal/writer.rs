@@ -176,7 +176,7 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
         let failed = failed("starting a thread for", &files.path(""));
         let (commands, cancelled) = (self.commands.clone(), self.cancelled.clone());
         if let Some(room) = &self.room {
-            self.room_for_log = room.begin_checkpoint(checkpoint.content.length());
+            self.room_for_log = room.begin_checkpoint(checkpoint.content.estimated_length());
         }
         self.written = Arc::default();
         let progress = self.written.clone();

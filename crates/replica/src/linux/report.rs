@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use electrode_driver::Encryption;
 use electrode_driver::Storage as _;
 use electrode_driver::{Counts, Driver};
+use electrode_status::metrics::Purpose;
 use electrode_status::report;
 use electrode_vr::message::Syncing;
 use electrode_vr::{Digest, GroupId, Member, Nonce, Role, Snapshot, Standing, Status, View};
@@ -21,6 +22,9 @@ use crate::{DivergenceReport, DriverReport, PeerReport, StatusReport};
 /// How many status requests are answered per second. The limit is there because the answer is
 /// longer than the question, and any program may ask.
 const PER_SECOND: u32 = 200;
+
+/// A status request serializes a state for its digest only if that had fewer bytes than this.
+const COPIED_STATE_BYTES: u64 = 1 << 20;
 
 impl Linux {
     fn commit_rule(&self, driver: &Driver<'_>) -> &'static str {
@@ -48,7 +52,7 @@ impl Linux {
         }
         let packet = Packet::StatusReply {
             nonce,
-            body: self.report(driver).into_datagram(),
+            body: self.report(driver, Purpose::Status).into_datagram(),
         };
         let envelope = driver.door().envelope(0);
         let mut out = Vec::new();
@@ -58,7 +62,7 @@ impl Linux {
 
     /// The line for `systemctl status`: the replica's status, and the reason if it isn't well.
     pub(crate) fn line(&self, driver: &Driver<'_>) -> String {
-        let core = driver.core().snapshot();
+        let core = driver.core().summary();
         // The words of `Note::Entered`.
         let status = match core.status {
             Status::ViewChange => "view change",
@@ -73,8 +77,12 @@ impl Linux {
     }
 
     /// The whole report.
-    pub(crate) fn report(&self, driver: &Driver<'_>) -> StatusReport {
-        let (core, door, now) = (driver.core().snapshot(), driver.door(), driver.now());
+    pub(crate) fn report(&self, driver: &Driver<'_>, purpose: Purpose) -> StatusReport {
+        let (core, door, now) = (driver.core().summary(), driver.door(), driver.now());
+        let (state_bytes, state_digest) = driver.core().measure_state(match purpose {
+            Purpose::Status => COPIED_STATE_BYTES,
+            Purpose::Monitoring => 0,
+        });
         let own = door.index();
         let status = name(&core);
         let role = match core.role {
@@ -190,11 +198,11 @@ impl Linux {
             refused_by_disk: core.refused_by_disk,
             checkpoint: core.checkpoint.0,
             log_entries: core.log_entries,
-            state_bytes: core.state_bytes,
+            state_bytes,
             sessions: core.sessions,
             group: (core.group != GroupId(0)).then(|| format!("{:016x}", core.group.0)),
             log_digest: shown(core.log_digest),
-            state_digest: shown(core.state_digest),
+            state_digest: state_digest.map(shown).unwrap_or_default(),
             divergence: core.divergence.map(|found| report!(DivergenceReport {
                 op: found.op.0,
                 replicas: found.replicas.iter().map(|replica| replica.0).collect(),

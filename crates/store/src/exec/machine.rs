@@ -170,6 +170,12 @@ impl StateMachine for Kv {
         self.read_at(0, op)
     }
 
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_at(elapsed, op)
+    }
+
+    fn before_restore(&mut self, _: &Context) {}
+
     fn snapshot(&self) -> Kv {
         self.clone()
     }

@@ -6,7 +6,7 @@ use core::any::Any;
 use core::fmt::Debug;
 
 use crate::ids::Digest;
-use crate::pieces::Pieces;
+use crate::pieces::{Needed, Pieces};
 use crate::state_machine::RestoreError;
 
 /// The snapshot of an [`AnyMachine`](super::AnyMachine). The default belongs to no machine and takes no bytes; the core
@@ -37,6 +37,8 @@ trait DynPieces: Any + Debug + Send + Sync {
     fn dyn_add(&mut self, piece: &[u8]) -> Result<(), RestoreError>;
     fn dyn_is_ready_to_restore(&self) -> bool;
     fn dyn_digest(&self) -> Digest;
+    fn dyn_deferred_length(&self) -> Option<u64>;
+    fn dyn_prepare(&self, needed: Needed) -> bool;
     fn dyn_clone(&self) -> Box<dyn DynPieces>;
 }
 
@@ -63,6 +65,14 @@ impl<P: Pieces> DynPieces for P {
 
     fn dyn_digest(&self) -> Digest {
         self.digest()
+    }
+
+    fn dyn_deferred_length(&self) -> Option<u64> {
+        self.deferred_length()
+    }
+
+    fn dyn_prepare(&self, needed: Needed) -> bool {
+        self.prepare(needed)
     }
 
     fn dyn_clone(&self) -> Box<dyn DynPieces> {
@@ -103,6 +113,14 @@ impl Pieces for AnySnapshot {
 
     fn digest(&self) -> Digest {
         self.0.as_deref().map_or(Digest(0), DynPieces::dyn_digest)
+    }
+
+    fn deferred_length(&self) -> Option<u64> {
+        self.0.as_deref()?.dyn_deferred_length()
+    }
+
+    fn prepare(&self, needed: Needed) -> bool {
+        (self.0.as_deref()).is_none_or(|snapshot| snapshot.dyn_prepare(needed))
     }
 }
 

@@ -1,10 +1,11 @@
 //! States that differ from the majority's: how they are found, saved and replaced (protocol.md, rules 33 and 43).
 
 mod comparison;
+mod deferred;
 mod outvoted;
 mod repair;
 
-use crate::ids::{Nonce, OpNumber, Time};
+use crate::ids::{Digest, Nonce, OpNumber, Time};
 use crate::status::Divergence;
 use comparison::Comparison;
 use outvoted::OutvotedFile;
@@ -22,6 +23,11 @@ impl Integrity {
     /// The present divergence, if there is one.
     pub(super) fn divergence(&self) -> Option<&Divergence> {
         self.comparison.found.as_ref()
+    }
+
+    /// The digest of this replica's state after this op, if that is its latest sample.
+    pub(super) fn sample_at(&self, op: OpNumber) -> Option<Digest> {
+        self.comparison.sample_at(op)
     }
 
     /// How often a divergence was found.

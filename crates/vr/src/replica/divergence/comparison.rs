@@ -6,6 +6,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::deferred::DeferredSamples;
 use crate::config::Timing;
 use crate::epoch::{Member, Standing};
 use crate::ids::{Digest, MAX_REPLICAS, OpNumber, ReplicaId, Time, UnixTime};
@@ -30,6 +31,7 @@ const MS: u64 = 1_000_000;
 pub(super) struct Comparison {
     /// Oldest first.
     samples: Vec<(OpNumber, Digest)>,
+    pub(super) deferred: DeferredSamples,
     /// Each replica's latest report, and when it came.
     reports: [Option<(Time, StateDigests)>; MAX_REPLICAS],
     /// When this replica reported last, and its commit number then.
@@ -47,7 +49,27 @@ impl Comparison {
     /// The state was replaced, so its samples say nothing any more.
     pub(super) fn forget_samples(&mut self) {
         self.samples.clear();
+        self.deferred.abandon();
         self.outvoted_by.clear();
+    }
+
+    pub(super) fn sample_at(&self, op: OpNumber) -> Option<Digest> {
+        let (sampled, digest) = self.samples.last()?;
+        (*sampled == op).then_some(*digest)
+    }
+
+    fn add_sample(&mut self, sample: (OpNumber, Digest)) {
+        if self.samples.len() == SAMPLES {
+            self.samples.remove(0);
+        }
+        self.samples.push(sample);
+    }
+
+    /// Takes a sample that another thread has finished.
+    fn collect_deferred(&mut self) {
+        if let Some(sample) = self.deferred.take() {
+            self.add_sample(sample);
+        }
     }
 
     /// The digest that a replica reported for this op.
@@ -171,30 +193,35 @@ impl Replica<'_> {
     /// Samples the digest if the op that was just executed is the first of a period. `before` is the
     /// time of the op before it. Checkpoints count too, since the wall time may stand still.
     pub(in crate::replica) fn sample_if_due(&mut self, before: UnixTime) {
-        let period_ms = (self.config.timing.compare / MS).max(1);
+        let stride = self.integrity.comparison.deferred.stride();
+        let period_ms = (self.config.timing.compare / MS).max(1) * stride;
         let starts_period = before.0 / period_ms != self.clock.time().0 / period_ms;
         let at_checkpoint = self
             .commit
             .0
-            .is_multiple_of(self.config.limits.checkpoint_ops);
+            .is_multiple_of(self.config.limits.checkpoint_ops.saturating_mul(stride));
         if starts_period || self.clock.time() == before && at_checkpoint {
             self.sample();
         }
     }
 
     fn sample(&mut self) {
-        let known = self.integrity.comparison.samples.last();
-        if !self.compares() || known.is_some_and(|known| known.0 == self.commit) {
+        if !self.compares() {
+            return;
+        }
+        let comparison = &mut self.integrity.comparison;
+        comparison.collect_deferred();
+        if comparison.sample_at(self.commit).is_some() || comparison.deferred.pending_op().is_some()
+        {
             return;
         }
         let snapshot = self.machine.snapshot();
-        self.retention.state_bytes = snapshot.length();
-        let digest = snapshot.digest();
-        let samples = &mut self.integrity.comparison.samples;
-        if samples.len() == SAMPLES {
-            samples.remove(0);
+        self.retention.state_bytes = crate::Source::estimated_length(&snapshot);
+        if snapshot.deferred_length().is_some() {
+            comparison.deferred.begin(self.commit, snapshot, self.now);
+        } else {
+            comparison.add_sample((self.commit, snapshot.digest()));
         }
-        samples.push((self.commit, digest));
     }
 
     /// Reports this replica's samples, once a period.
@@ -208,7 +235,10 @@ impl Replica<'_> {
         if !due || self.status != Status::Normal || !self.compares() {
             return;
         }
-        if commit == self.commit {
+        let comparison = &mut self.integrity.comparison;
+        comparison.collect_deferred();
+        let period = self.config.timing.compare;
+        if commit == self.commit && comparison.deferred.has_rested(self.now, period) {
             // The group is idle, so the others are at this op too.
             self.sample();
         }

@@ -176,7 +176,10 @@ impl Replica<'_> {
             return;
         };
         repair.attempts += 1;
-        if repair.attempts >= ATTEMPTS || !self.membership.members().is_other(repair.from) {
+        // The source of a deferred state is silent until it has encoded that.
+        let stride = self.integrity.comparison.deferred.stride();
+        let most = u64::from(ATTEMPTS).saturating_mul(stride);
+        if u64::from(repair.attempts) >= most || !self.membership.members().is_other(repair.from) {
             return self.integrity.repairs.abandon();
         }
         self.ask_for_repair();

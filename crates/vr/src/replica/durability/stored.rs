@@ -9,7 +9,7 @@ use core::hash::{Hash, Hasher};
 use crate::effect::{MarkerWrite, Write};
 use crate::ids::{Digest, OpNumber, View};
 use crate::message::{Entry, LogEnd};
-use crate::pieces::Pieces;
+use crate::pieces::{Needed, Pieces};
 use crate::replica::log::Log;
 use crate::rules::{Rule, kept};
 use crate::state_machine::RestoreError;
@@ -54,17 +54,23 @@ pub struct StoredCheckpoint {
     pub op: OpNumber,
     /// The digest of the log there.
     pub log_digest: Digest,
-    /// The digest of the checkpoint's content.
+    /// The digest of the checkpoint's content, unless that is deferred: see [`StoredCheckpoint::content_digest`].
     pub digest: Digest,
     /// Client table and state.
     pub content: Arc<dyn Source>,
 }
 
 impl StoredCheckpoint {
+    /// The digest of its content. It waits until a deferred snapshot is encoded.
+    #[must_use]
+    pub fn content_digest(&self) -> Digest {
+        self.content.deferred_digest().unwrap_or(self.digest)
+    }
+
     /// What tells it from others.
     fn name(&self) -> (OpNumber, Digest, Digest, u64) {
         let length = self.content.length();
-        (self.op, self.log_digest, self.digest, length)
+        (self.op, self.log_digest, self.content_digest(), length)
     }
 }
 
@@ -84,8 +90,18 @@ impl Hash for StoredCheckpoint {
 
 /// The bytes of a checkpoint, in memory or in a file. Any thread may read them.
 pub trait Source: Debug + Send + Sync {
-    /// How many there are.
+    /// How many there are. It waits until a deferred snapshot is encoded.
     fn length(&self) -> u64;
+
+    /// The same without waiting, so it is an estimate for a deferred snapshot.
+    fn estimated_length(&self) -> u64 {
+        self.length()
+    }
+
+    /// Encodes a deferred snapshot, and returns its digest. `None` for any other content.
+    fn deferred_digest(&self) -> Option<Digest> {
+        None
+    }
 
     /// The bytes from `offset` on: `count` of them, or fewer at the end.
     ///
@@ -96,7 +112,19 @@ pub trait Source: Debug + Send + Sync {
 
 impl<P: Pieces> Source for P {
     fn length(&self) -> u64 {
+        self.prepare(Needed::Bytes);
         Pieces::length(self)
+    }
+
+    fn estimated_length(&self) -> u64 {
+        self.deferred_length()
+            .unwrap_or_else(|| Pieces::length(self))
+    }
+
+    fn deferred_digest(&self) -> Option<Digest> {
+        self.deferred_length()?;
+        self.prepare(Needed::Bytes);
+        Some(self.digest())
     }
 
     fn read(&self, offset: u64, count: usize) -> Result<Vec<u8>, RestoreError> {

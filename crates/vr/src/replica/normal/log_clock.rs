@@ -256,6 +256,15 @@ impl LogClock {
         }
     }
 
+    /// The number and the times of `op`, which is the last executed one. It has no session and no level.
+    pub(in crate::replica) fn last(&self, op: OpNumber) -> Context {
+        Context {
+            op: OpNumber(op.0 + self.shift()),
+            elapsed: self.time.0,
+            ..Context::new(op, ClientId::GROUP, LogTimes(*self).now())
+        }
+    }
+
     /// Whether the state comes from a backup, also after its numbers were raised.
     pub(in crate::replica) fn was_ever_restored(&self) -> bool {
         self.settings.is_some_and(|settings| {

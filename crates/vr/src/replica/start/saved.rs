@@ -120,7 +120,7 @@ impl SavedState {
 
     /// Tells it from other states with the same last op.
     pub(in crate::replica) fn digest(&self) -> Digest {
-        self.chained_to(self.checkpoint.digest)
+        self.chained_to(self.checkpoint.content_digest())
     }
 
     fn chained_to(&self, first: Digest) -> Digest {

@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use crate::any_machine::{AnyMachine, AnySnapshot};
 use crate::effect::Write;
 use crate::ids::{Digest, OpNumber, UnixTime};
-use crate::pieces::{Joined, Pieces};
+use crate::pieces::{Joined, Needed, Pieces};
 use crate::replica::Replica;
 use crate::replica::durability::stored::StoredCheckpoint;
 use crate::replica::log::Log;
@@ -47,7 +47,7 @@ pub(in crate::replica) fn empty_content(machine: &AnyMachine<'_>) -> Content {
 pub(in crate::replica) struct Checkpoint {
     pub(in crate::replica) op: OpNumber,
     pub(in crate::replica) log_digest: Digest,
-    /// That of the content.
+    /// That of the content, or 0 if that is deferred: see [`Checkpoint::content_digest`].
     pub(in crate::replica) digest: Digest,
     pub(in crate::replica) content: Arc<Content>,
 }
@@ -106,10 +106,14 @@ impl Checkpoint {
         };
         let front = front.expect("memory takes some numbers");
         let content = Joined::new(front, Joined::new(sessions, state));
+        let digest = match content.deferred_length() {
+            Some(_) => Digest(0),
+            None => content.digest(),
+        };
         Checkpoint {
             op,
             log_digest,
-            digest: content.digest(),
+            digest,
             content: Arc::new(content),
         }
     }
@@ -127,6 +131,16 @@ impl Checkpoint {
             sessions,
             state,
         )
+    }
+
+    /// Whether its length, its digest and its bytes are there. If not, another thread encodes them now.
+    pub(in crate::replica) fn prepare(&self) -> bool {
+        self.content.prepare(Needed::Bytes)
+    }
+
+    /// The digest of its content, once it is prepared.
+    pub(in crate::replica) fn content_digest(&self) -> Digest {
+        crate::Source::deferred_digest(&*self.content).unwrap_or(self.digest)
     }
 
     /// How many bytes its content has.
@@ -172,7 +186,7 @@ impl Replica<'_> {
     /// Takes a checkpoint at the commit number, and keeps it as the latest.
     pub(in crate::replica) fn keep_checkpoint(&mut self) {
         let latest = self.checkpoint_of_now();
-        self.retention.state_bytes = latest.length();
+        self.retention.state_bytes = crate::Source::estimated_length(&*latest.content);
         let fetches = Fetches::of(&self.peers, self.members(), self.now, &self.config.timing);
         self.checkpoints.keep(latest, |op| fetches.has(op));
     }
@@ -271,6 +285,7 @@ impl Replica<'_> {
             return Err(RestoreError("the checkpoint is of another op".into()));
         }
         let table = ClientTable::try_from(sessions)?;
+        self.machine.before_restore(&clock.last(checkpoint.op));
         self.machine.restore(state.clone())?;
         if kept(Rule::TableInCheckpoint) {
             self.sessions.table = table;

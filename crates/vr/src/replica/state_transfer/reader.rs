@@ -76,14 +76,17 @@ impl Exported {
 
 impl Reader {
     /// The name of its checkpoint, and the length of the log after it.
-    fn shown(&self) -> (Shown, u64) {
+    fn shown(&self) -> Result<(Shown, u64), &'static str> {
+        if !self.checkpoint.prepare() {
+            return Err("the state is still being serialized; allow more time");
+        }
         let shown = Shown {
             op: self.checkpoint.op,
             log_digest: self.checkpoint.log_digest,
-            digest: self.checkpoint.digest,
+            digest: self.checkpoint.content_digest(),
             length: self.checkpoint.length(),
         };
-        (shown, self.tail.len() as u64)
+        Ok((shown, self.tail.len() as u64))
     }
 
     /// Up to `count` bytes of its checkpoint and of the log after it. `None`: they aren't ready.
@@ -142,7 +145,7 @@ impl Replica<'_> {
             return Err("another backup is being taken from this replica");
         }
         if let Some(known) = self.checkpoints.exported.hear(name, self.now) {
-            return Ok(known.shown());
+            return known.shown();
         }
         if !self.has_state() {
             return Err("this replica has no state yet");
@@ -154,7 +157,7 @@ impl Replica<'_> {
             tail: tail.unwrap_or_default().into(),
             asked: self.now,
         };
-        Ok(self.checkpoints.exported.0.insert(reader).shown())
+        self.checkpoints.exported.0.insert(reader).shown()
     }
 
     /// The piece of the reader's checkpoint, and of the log after it, that begins at this byte. A
@@ -167,7 +170,10 @@ impl Replica<'_> {
         count: u32,
     ) -> Option<GroupReply> {
         let reader = self.checkpoints.exported.hear(name, self.now);
-        let is_meant = |reader: &&Reader| of.is_none_or(|of| of == reader.checkpoint.digest);
+        let is_meant = |reader: &&Reader| {
+            let checkpoint = &reader.checkpoint;
+            checkpoint.prepare() && of.is_none_or(|of| of == checkpoint.content_digest())
+        };
         let Some(reader) = reader.filter(is_meant) else {
             let why = "this replica doesn't keep that checkpoint any more";
             return Some(GroupReply::Refused(why.into()));

@@ -350,6 +350,13 @@ impl Replica<'_> {
         let Some(bytes) = self.chunk_bytes(to, nonce, question) else {
             return self.ignore_duplicate();
         };
+        if !checkpoint.prepare() {
+            // The peer repeats its request. That counts as progress, so the checkpoint and the log after it stay.
+            if let Some(shown) = &mut self.peers[to.index()].shown {
+                shown.advanced = self.now;
+            }
+            return;
+        }
         self.peers[to.index()].follower.fetches_checkpoint(self.now);
         let total = checkpoint.length();
         self.pace_checkpoint(to, checkpoint.op, (offset, total));
@@ -378,7 +385,7 @@ impl Replica<'_> {
             nonce,
             op: checkpoint.op,
             log_digest: checkpoint.log_digest,
-            digest: checkpoint.digest,
+            digest: checkpoint.content_digest(),
             total,
             offset,
             bytes: piece,

@@ -91,6 +91,14 @@ impl StateMachine for Observed {
         self.machine.read(op)
     }
 
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.machine.timed_read(elapsed, op)
+    }
+
+    fn before_restore(&mut self, last: &Context) {
+        self.machine.before_restore(last);
+    }
+
     fn elapsed_from_level(&self) -> Option<u32> {
         self.machine.elapsed_from_level()
     }
