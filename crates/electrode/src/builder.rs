@@ -1,6 +1,8 @@
 //! The settings of a replica.
 
 use std::net::SocketAddr;
+use std::ops::Deref;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +14,9 @@ use electrode_replica::{
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
-use crate::replica::Running;
-use crate::typed::{Application, Release, Upgraded};
-use crate::{KeyError, ReplicaError, RoleChange, RunError, StateMachine};
+use crate::replica::{AnyLocalState, Running};
+use crate::typed::{Application, Background, Release, Shareable, Upgraded};
+use crate::{KeyError, LocalState, Observed, ReplicaError, RoleChange, RunError, StateMachine};
 
 /// Describes a replica of a state machine. The configuration and the index are required; everything
 /// else has a default.
@@ -28,6 +30,7 @@ pub struct Builder<S> {
     is_adaptive: bool,
     batching: bool,
     timeout_factor: Option<u32>,
+    local_state: Option<AnyLocalState>,
     /// The settings that reach the replica as they are. The others are derived when it starts.
     options: Options,
 }
@@ -50,6 +53,7 @@ impl<S: StateMachine> Builder<S> {
             is_adaptive: false,
             batching: true,
             timeout_factor: None,
+            local_state: None,
             options: Options {
                 handle_signals: true,
                 ..Options::new(Vec::new(), ReplicaId(0), PathBuf::new())
@@ -94,7 +98,7 @@ impl<S: StateMachine> Builder<S> {
 
     /// The state that survives the process, the same on all replicas. The default is
     /// [`Durability::Memory`]: a replica that restarts recovers from the others, and the state is
-    /// lost if more than f replicas end at once.
+    /// lost if more than f replicas end at once. For production we recommend [`Builder::adaptive_durability`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.options.durability = durability;
         self
@@ -303,8 +307,9 @@ impl<S: StateMachine> Builder<S> {
         S: Send + 'static,
     {
         self.options.handle_signals = false;
+        let local_state = self.local_state.take();
         let (options, machine) = self.options()?;
-        Running::start(options, machine)
+        Running::start(options, machine, local_state)
     }
 
     /// The group, with the result of [`replica_addresses`], for a caller that needs that earlier.
@@ -351,10 +356,7 @@ impl<S: StateMachine> Builder<S> {
         }
         let keys = self.keys()?;
         if self.options.app.is_none() {
-            let name = type_name::<S>();
-            tracing::warn!(
-                "application name not set: using the type's name. Call `.name({name:?})`, so that the type can be renamed"
-            );
+            warn_of_type_name::<S>();
         }
         let state_dir = self
             .state_dir
@@ -425,17 +427,79 @@ impl<P: Release> Builder<P> {
     /// `migrate` refuses the initial state.
     #[track_caller]
     pub fn upgrade_to<A: Application>(self) -> Builder<Upgraded<P, A>> {
+        self.wrap(Upgraded::new)
+    }
+
+    /// Serializes and restores the state on other threads, so that its size doesn't delay requests. The replica's thread
+    /// only clones it, so `clone` must be cheap: keep large collections in persistent ones, such as those of the crate `imbl`.
+    /// Call this after [`Builder::upgrade_to`].
+    ///
+    /// Snapshots and digests stay the same, so replicas with and without it can be in one group. A checkpoint, a backup and
+    /// a state transfer each hold the serialized state in memory while they last. States are compared less often: about once
+    /// in a second for each 8 MiB.
+    ///
+    /// Three rare steps still take time that grows with the state: [`Application::migrate`], the repair of a diverged replica,
+    /// and reading a checkpoint at the start.
+    pub fn background_snapshots(self) -> Builder<Background<P>>
+    where
+        P: Shareable,
+    {
+        self.wrap(Background::new)
+    }
+}
+
+impl<S: StateMachine + Send + Sync + 'static> Builder<S> {
+    /// Also returns a handle by which other threads read this replica's [`Application`], wait for it, and follow its
+    /// commands. Call this after [`Builder::upgrade_to`] and [`Builder::background_snapshots`].
+    pub fn with_local_state<A: Application + 'static>(self) -> (Builder<Observed<S>>, LocalState<A>)
+    where
+        S: Deref<Target = A>,
+    {
+        self.observe(|machine| machine)
+    }
+
+    /// The same for a [`StateMachine`] on bytes.
+    ///
+    /// # Panics
+    /// It is one of Electrode's own state machines. The store has watches instead.
+    pub fn with_local_machine(self) -> (Builder<Observed<S>>, LocalState<S>) {
+        self.observe(|machine| machine)
+    }
+
+    fn observe<T: 'static>(mut self, view: fn(&S) -> &T) -> (Builder<Observed<S>>, LocalState<T>) {
+        // The default name must not become that of the wrapper.
+        self.options.app.get_or_insert_with(warn_of_type_name::<S>);
+        let mut builder = self.wrap(Observed::new);
+        let local_state = builder.machine.local_state(view);
+        builder.options.on_progress = Some(builder.machine.on_progress());
+        builder.local_state = Some(AssertUnwindSafe(Box::new(local_state.clone())));
+        (builder, local_state)
+    }
+}
+
+impl<S> Builder<S> {
+    fn wrap<W>(self, wrapper: impl FnOnce(S) -> W) -> Builder<W> {
         Builder {
-            machine: Upgraded::new(self.machine),
+            machine: wrapper(self.machine),
             group: self.group,
             index: self.index,
             state_dir: self.state_dir,
             is_adaptive: self.is_adaptive,
             batching: self.batching,
             timeout_factor: self.timeout_factor,
+            local_state: self.local_state,
             options: self.options,
         }
     }
+}
+
+/// Returns the name of an application that has none.
+fn warn_of_type_name<S>() -> String {
+    let name = type_name::<S>();
+    tracing::warn!(
+        "application name not set: using the type's name. Call `.name({name:?})`, so that the type can be renamed"
+    );
+    name
 }
 
 /// The replicas' addresses, with the one that replica `index` binds. A member of a group needs only its

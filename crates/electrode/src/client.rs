@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use electrode_client::{ClientKey, Options, Resolver};
 use electrode_config::Config;
 
 use crate::store::routing::Cluster;
-use crate::{ConnectError, OpNumber, RequestError};
+use crate::{ConnectError, KeyError, OpNumber, RequestError};
 
 /// A client of one group, for async programs with any runtime. Clones share the session and its
 /// requests in flight.
@@ -152,6 +153,19 @@ impl Client {
     ) -> impl Future<Output = Result<Vec<u8>, RequestError>> + Send + use<O> {
         self.inner.read_within(op.into(), self.deadline)
     }
+}
+
+/// Reads the file of [`Builder::group_key_file`](crate::Builder::group_key_file), as a key for `connect_with_key`. That
+/// client may do everything, so it suits a program that runs a replica and has the file anyway.
+///
+/// # Errors
+/// The file can't be read, or has no key.
+pub fn read_group_key(file: impl AsRef<Path>) -> Result<ClientKey, KeyError> {
+    let keys = crate::builder::read_keys(file.as_ref())?;
+    ClientKey::of_group(keys.own).ok_or_else(|| KeyError::Content {
+        path: file.as_ref().to_owned(),
+        why: "expected a random key, not zeros".into(),
+    })
 }
 
 fn options(config: &Config) -> Result<Options, ConnectError> {

@@ -49,7 +49,8 @@
 //! # }
 //! ```
 //!
-//! With [`typed`], operations, results and state are serde types instead of bytes. [`Admin`] changes
+//! With [`typed`], operations, results and state are serde types instead of bytes. A [`LocalState`] lets
+//! the program around a replica read its state, wait for it, and follow the applied ops. [`Admin`] changes
 //! the members, moves the leadership and takes backups. The feature `testing` adds the module
 //! `testing`: a group in one process, and a deterministic simulator for your state machine.
 //!
@@ -64,6 +65,8 @@ pub mod blocking;
 mod builder;
 mod client;
 mod error;
+mod forward;
+mod local;
 mod replica;
 mod role;
 mod status;
@@ -76,7 +79,7 @@ pub use admin::{Admin, AdminError, Backup, Inspection, Member, Members, StoredSt
 pub use builder::Builder;
 #[doc(hidden)]
 pub use builder::replica_addresses;
-pub use client::Client;
+pub use client::{Client, read_group_key};
 pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionError, RequestError};
 pub use electrode_config::{Cluster, Config, ConfigError, Endpoint, Place, ResolveError, Shard};
 pub use electrode_replica::{
@@ -90,9 +93,17 @@ pub use electrode_vr::{
     UnixTime, pieces,
 };
 pub use error::{ConnectError, KeyError, ReplicaError, RunError, StatusError};
+pub use local::{Change, Follower, Gap, LocalError, LocalState, Observed, Position};
 pub use replica::{Replica, Running};
 pub use role::RoleChanges;
 pub use status::status;
+
+/// Locks a mutex, also if it is poisoned: the values that threads share stay consistent after any panic.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
 
 /// Compiles the README's programs with the doc tests.
 #[cfg(doctest)]

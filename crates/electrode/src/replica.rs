@@ -1,6 +1,7 @@
 //! One replica, on the calling thread or on a thread of its own.
 
-use std::panic::resume_unwind;
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
@@ -8,7 +9,7 @@ use electrode_replica::{OnRole, Options, Process, Stop};
 
 use crate::role::Roles;
 use crate::typed::{Application, Typed};
-use crate::{Builder, ReplicaError, Role, RoleChanges, RunError, StateMachine};
+use crate::{Builder, LocalState, ReplicaError, Role, RoleChanges, RunError, StateMachine};
 
 /// A replica of a state machine. A [`Builder`] describes it. It exists while [`Builder::run`] runs,
 /// or until the [`Running`] of [`Builder::spawn`] ends.
@@ -29,6 +30,9 @@ impl Replica {
     }
 }
 
+/// A [`LocalState`] of any type. It keeps no invariant that a panic could break.
+pub(crate) type AnyLocalState = AssertUnwindSafe<Box<dyn Any + Send + Sync>>;
+
 /// A replica on a thread of its own. Dropping it stops the replica at once, as if its process had
 /// been killed.
 ///
@@ -39,6 +43,7 @@ impl Replica {
 pub struct Running {
     stop: Stop,
     pub(crate) roles: Arc<Roles>,
+    local_state: Option<AnyLocalState>,
     /// Whether the application's name is that of its type.
     unnamed: bool,
     /// None after the thread was joined.
@@ -51,6 +56,7 @@ impl Running {
     pub(crate) fn start<S: StateMachine + Send + 'static>(
         mut options: Options,
         machine: S,
+        local_state: Option<AnyLocalState>,
     ) -> Result<Running, RunError> {
         let stop = Stop::new().map_err(RunError::Thread)?;
         options.stop = Some(stop.clone());
@@ -71,6 +77,7 @@ impl Running {
         let mut running = Running {
             stop,
             roles,
+            local_state,
             unnamed,
             thread: Some(thread.map_err(RunError::Thread)?),
         };
@@ -121,6 +128,13 @@ impl Running {
     #[must_use]
     pub fn role_changes(&self) -> RoleChanges {
         self.roles.subscribe()
+    }
+
+    /// The handle that [`Builder::with_local_state`] or [`Builder::with_local_machine`] has returned, if that has this type.
+    /// A test gets it in this way from a replica of its `Group`.
+    #[must_use]
+    pub fn local_state<T: 'static>(&self) -> Option<LocalState<T>> {
+        self.local_state.as_ref()?.0.downcast_ref().cloned()
     }
 
     /// Whether the replica is still running.

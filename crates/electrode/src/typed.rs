@@ -39,6 +39,7 @@
 //! fields and variants can be renamed, but not reordered. It doesn't support `#[serde(flatten)]`,
 //! `skip_serializing_if`, or enums that are untagged or internally tagged.
 
+mod background;
 pub mod blocking;
 mod client;
 pub(crate) mod encoding;
@@ -50,15 +51,21 @@ use serde::de::DeserializeOwned;
 
 use crate::{Context, RequestError, RestoreError};
 
+pub use background::{Background, BackgroundSnapshot, Shareable};
 pub use client::Client;
 pub use machine::Typed;
 pub use upgraded::{Release, Upgraded};
+
+/// A [`crate::Follower`] of the application `A`, from [`LocalState::follow`](crate::LocalState::follow).
+pub type Follower<A> = crate::Follower<A, <A as Application>::Command, <A as Application>::Output>;
 
 /// A deterministic state machine with typed operations. The value itself is the replicated state.
 ///
 /// The rules of [`StateMachine`](crate::StateMachine) apply. Equal states must serialize to equal
 /// bytes, so use `BTreeMap` and `BTreeSet`, not `HashMap` and `HashSet`. The whole state is
-/// serialized about once a second and at each checkpoint, which suits a few hundred kilobytes.
+/// serialized about once a second and at each checkpoint, which suits a few hundred kilobytes. For more, see
+/// [`Builder::background_snapshots`](crate::Builder::background_snapshots). A field with `#[serde(skip)]` is reset whenever
+/// a replica restores a snapshot, so no result may depend on it.
 pub trait Application: Serialize + DeserializeOwned {
     /// The application's identity among replicas, towards clients and in backups. Never change it.
     const NAME: &'static str;
@@ -87,6 +94,13 @@ pub trait Application: Serialize + DeserializeOwned {
 
     /// Answers a query, on the primary.
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Answers a query that depends on the time. Replicas call this, and by default it calls [`Application::query`].
+    /// `elapsed` is [`Context::elapsed`] as of now, so a deadline may have passed that [`Application::advance`] hasn't seen.
+    fn timed_query(&self, elapsed: u64, query: Self::Query) -> Self::Answer {
+        let _ = elapsed;
+        self.query(query)
+    }
 
     /// Whether the state has something that expires. While it has, [`Application::advance`] is called
     /// about once a second, also without commands.

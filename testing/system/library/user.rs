@@ -2,10 +2,12 @@
 //! because `stranger` also runs them in a crate outside the workspace.
 
 mod admin;
+mod background;
 mod faults;
 #[expect(dead_code, reason = "the example's `main`")]
 #[path = "../../../crates/electrode/examples/ledger.rs"]
 mod ledger;
+mod local;
 mod simulation;
 mod typed;
 mod upgrade;
@@ -18,6 +20,9 @@ use electrode::{Replica, RoleChange, RoleChanges};
 
 use ledger::{Command, Ledger};
 
+/// It only ends a test that has failed.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
 /// A group of ledgers in which Ada has 100, and a client.
 fn ledgers(size: u8) -> (Group, Client<Ledger>) {
     let group = Group::start(size, || Replica::typed(Ledger::default())).unwrap();
@@ -29,7 +34,7 @@ fn ledgers(size: u8) -> (Group, Client<Ledger>) {
 /// The next change that is wanted. The timeout only ends a test that has failed.
 #[track_caller]
 fn wait_for(changes: &mut RoleChanges, wanted: impl Fn(&RoleChange) -> bool) -> RoleChange {
-    let mut changes = std::iter::from_fn(|| changes.next_within(Duration::from_secs(120)));
+    let mut changes = std::iter::from_fn(|| changes.next_within(TIMEOUT));
     changes.find(wanted).expect("no such role change")
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn encode_op<A: Application>(
 }
 
 /// The value in an op of this kind, or the result that rejects the op.
-pub(super) fn decode_op<A: Application, T: DeserializeOwned>(
+pub(crate) fn decode_op<A: Application, T: DeserializeOwned>(
     kind: u8,
     op: &[u8],
 ) -> Result<T, Vec<u8>> {

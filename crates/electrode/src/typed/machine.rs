@@ -2,12 +2,15 @@
 
 use std::ops::Deref;
 
+use postcard::ser_flavors::{AllocVec, Flavor};
+
 use super::encoding::{COMMAND, QUERY, UNSUPPORTED, decode_op, encode_result};
+use super::upgraded::Sealed;
 use super::{Application, decode_state};
 use crate::{Context, RestoreError, StateMachine};
 
 /// The state machine that [`Replica::typed`](crate::Replica::typed) makes of an [`Application`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Typed<A>(A);
 
 impl<A> Typed<A> {
@@ -18,8 +21,33 @@ impl<A> Typed<A> {
 }
 
 impl<A: Application> Typed<A> {
-    /// The machine with the state in a snapshot.
-    pub(super) fn decode(snapshot: &[u8]) -> Result<Typed<A>, RestoreError> {
+    /// The result of a query by `answer`, or `None` for another op.
+    fn answer(&self, op: &[u8], answer: impl FnOnce(A::Query) -> A::Answer) -> Option<Vec<u8>> {
+        self.is_read(op)
+            .then(|| match decode_op::<A, _>(QUERY, op) {
+                Ok(query) => encode_result(&answer(query)),
+                Err(rejection) => rejection,
+            })
+    }
+}
+
+impl<A: Application> Sealed for Typed<A> {
+    type Decoded = Typed<A>;
+
+    fn encode_to<F: Flavor>(&self, output: F) -> Result<F::Output, String> {
+        postcard::serialize_with_flavor(&(A::STATE_VERSION, &self.0), output).map_err(|error| {
+            format!(
+                "postcard can't encode the state of {} ({error}): does it use `#[serde(flatten)]`?",
+                A::NAME
+            )
+        })
+    }
+
+    fn install(&mut self, decoded: Typed<A>) {
+        *self = decoded;
+    }
+
+    fn decode(snapshot: &[u8]) -> Result<Typed<A>, RestoreError> {
         let (version, state) = postcard::take_from_bytes::<u32>(snapshot)
             .map_err(|_| RestoreError("the state has no version".into()))?;
         match version == A::STATE_VERSION {
@@ -46,7 +74,7 @@ impl<A: Application> StateMachine for Typed<A> {
     type Snapshot = Vec<u8>;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        if let Some(answer) = self.read(op) {
+        if let Some(answer) = self.timed_read(context.elapsed, op) {
             return answer;
         }
         match decode_op::<A, A::Command>(COMMAND, op) {
@@ -62,11 +90,11 @@ impl<A: Application> StateMachine for Typed<A> {
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        self.is_read(op)
-            .then(|| match decode_op::<A, _>(QUERY, op) {
-                Ok(query) => encode_result(&self.0.query(query)),
-                Err(rejection) => rejection,
-            })
+        self.answer(op, |query| self.0.query(query))
+    }
+
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.answer(op, |query| self.0.timed_query(elapsed, query))
     }
 
     fn level(&self) -> u32 {
@@ -99,12 +127,8 @@ impl<A: Application> StateMachine for Typed<A> {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        postcard::to_allocvec(&(A::STATE_VERSION, &self.0)).unwrap_or_else(|error| {
-            panic!(
-                "postcard can't encode the state of {} ({error}): does it use `#[serde(flatten)]`?",
-                A::NAME
-            )
-        })
+        self.encode_to(AllocVec::new())
+            .unwrap_or_else(|why| panic!("{why}"))
     }
 
     fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {

@@ -3,6 +3,8 @@
 use std::ops::Deref;
 use std::sync::OnceLock;
 
+use postcard::ser_flavors::Flavor;
+
 use super::encoding::UNSUPPORTED;
 use super::{Application, Typed};
 use crate::{Context, RestoreError, StateMachine};
@@ -11,11 +13,58 @@ use crate::{Context, RestoreError, StateMachine};
 /// application of its latest release.
 pub trait Release: StateMachine<Snapshot = Vec<u8>> + Deref<Target: Application> + Sealed {}
 
-pub trait Sealed {}
+/// The two halves of a snapshot and of a restore, so that another thread can do the long one.
+pub trait Sealed {
+    /// The state that a snapshot has.
+    type Decoded;
 
-impl<A: Application> Sealed for Typed<A> {}
+    /// Writes the bytes of a snapshot.
+    fn encode_to<F: Flavor>(&self, output: F) -> Result<F::Output, String>;
+    /// Reads them.
+    fn decode(snapshot: &[u8]) -> Result<Self::Decoded, RestoreError>;
+    /// Replaces the state.
+    fn install(&mut self, decoded: Self::Decoded);
+}
+
+/// The state of one of two releases.
+#[derive(Debug)]
+pub enum Decoded<P, A> {
+    Previous(P),
+    Next(Typed<A>),
+}
+
+impl<P: Release, A: Application> Sealed for Upgraded<P, A> {
+    type Decoded = Decoded<P::Decoded, A>;
+
+    fn encode_to<F: Flavor>(&self, output: F) -> Result<F::Output, String> {
+        match self.active() {
+            Some(next) => next.encode_to(output),
+            None => self.previous.encode_to(output),
+        }
+    }
+
+    fn decode(snapshot: &[u8]) -> Result<Self::Decoded, RestoreError> {
+        let version = postcard::take_from_bytes::<u32>(snapshot).map(|(version, _)| version);
+        if version.is_ok_and(|version| version > <P::Target>::STATE_VERSION) {
+            Typed::decode(snapshot).map(Decoded::Next)
+        } else {
+            P::decode(snapshot).map(Decoded::Previous)
+        }
+    }
+
+    fn install(&mut self, decoded: Self::Decoded) {
+        self.switched = matches!(decoded, Decoded::Next(_));
+        self.next = match decoded {
+            Decoded::Next(next) => OnceLock::from(next),
+            Decoded::Previous(previous) => {
+                self.previous.install(previous);
+                OnceLock::new()
+            }
+        };
+    }
+}
+
 impl<A: Application> Release for Typed<A> {}
-impl<P: Release, A: Application> Sealed for Upgraded<P, A> {}
 impl<P: Release, A: Application> Release for Upgraded<P, A> {}
 
 /// The state machine that [`Builder::upgrade_to`](crate::Builder::upgrade_to) makes.
@@ -23,7 +72,7 @@ impl<P: Release, A: Application> Release for Upgraded<P, A> {}
 /// It is the previous release `P`, with its results and snapshots, until the group's level is above
 /// that release's. At the next command every replica calls [`Application::migrate`], and continues
 /// as `A`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Upgraded<P, A> {
     previous: P,
     /// Whether `next` is the state. Until then it only caches the migration of `previous`.
@@ -80,6 +129,23 @@ impl<P: Release, A: Application> Upgraded<P, A> {
         self.next.get().filter(|_| self.switched)
     }
 
+    /// The result of a read, from the release that knows it.
+    fn read_by(
+        &self,
+        read_previous: impl FnOnce(&P) -> Option<Vec<u8>>,
+        read_next: impl FnOnce(&Typed<A>) -> Option<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
+        if let Some(next) = self.active() {
+            return read_next(next);
+        }
+        let answer = read_previous(&self.previous)?;
+        // A new query must not depend on whether a command has come since the upgrade.
+        match (answer == [UNSUPPORTED]).then(|| self.migrated()) {
+            Some(Ok(next)) => read_next(next),
+            _ => Some(answer),
+        }
+    }
+
     /// The new release, if it executes this op. The border is the previous release's level, since
     /// later releases may raise `A::LEVEL` again.
     fn next_at(&mut self, context: &Context) -> Option<&mut Typed<A>> {
@@ -107,7 +173,7 @@ impl<P: Release, A: Application> StateMachine for Upgraded<P, A> {
     type Snapshot = Vec<u8>;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
-        if let Some(answer) = self.read(op) {
+        if let Some(answer) = self.timed_read(context.elapsed, op) {
             return answer;
         }
         match self.next_at(context) {
@@ -121,15 +187,14 @@ impl<P: Release, A: Application> StateMachine for Upgraded<P, A> {
     }
 
     fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
-        if let Some(next) = self.active() {
-            return next.read(op);
-        }
-        let answer = self.previous.read(op)?;
-        // A new query must not depend on whether a command has come since the upgrade.
-        match (answer == [UNSUPPORTED]).then(|| self.migrated()) {
-            Some(Ok(next)) => next.read(op),
-            _ => Some(answer),
-        }
+        self.read_by(|previous| previous.read(op), |next| next.read(op))
+    }
+
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        self.read_by(
+            |previous| previous.timed_read(elapsed, op),
+            |next| next.timed_read(elapsed, op),
+        )
     }
 
     fn level(&self) -> u32 {
@@ -169,13 +234,7 @@ impl<P: Release, A: Application> StateMachine for Upgraded<P, A> {
     }
 
     fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
-        let version = postcard::take_from_bytes::<u32>(&snapshot).map(|(version, _)| version);
-        if version.is_ok_and(|version| version > <P::Target>::STATE_VERSION) {
-            (self.next, self.switched) = (OnceLock::from(Typed::decode(&snapshot)?), true);
-        } else {
-            self.previous.restore(snapshot)?;
-            (self.next, self.switched) = (OnceLock::new(), false);
-        }
+        self.install(Self::decode(&snapshot)?);
         Ok(())
     }
 }

@@ -72,8 +72,8 @@ impl Op {
         machine.apply(context, bytes)
     }
 
-    fn read(&self, machine: &impl StateMachine) -> Option<Vec<u8>> {
-        machine.read(self.bytes.as_ref()?)
+    fn read(&self, machine: &impl StateMachine, context: &Context) -> Option<Vec<u8>> {
+        machine.timed_read(context.elapsed, self.bytes.as_ref()?)
     }
 
     fn compare(&self, result: &[u8], expected: &[u8]) -> Result<(), Fault> {
@@ -145,7 +145,7 @@ impl<S: StateMachine> Step<S> {
                 op.compare(&op.apply(machine, &self.context), expected)?;
             }
             if let Some((op, expected)) = &self.query {
-                let answer = op.read(machine);
+                let answer = op.read(machine, &self.context);
                 op.compare(answer.as_deref().unwrap_or(b"no read"), expected)?;
             }
             self.fingerprint
@@ -319,7 +319,7 @@ impl<S: StateMachine> Oracle<S> {
             let result = op.apply(reference, &context);
             let query = self.subject.query.as_ref().map(|generate| {
                 let op = generate(random, reference);
-                let answer = op.read(reference);
+                let answer = op.read(reference, &context);
                 let answer =
                     answer.unwrap_or_else(|| panic!("`read` returns None for {}", op.text));
                 (op, answer)

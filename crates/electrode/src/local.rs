@@ -1,0 +1,229 @@
+//! A replica's state, as the other threads of its program see it.
+//!
+//! The state machine is behind a lock, which the replica holds for one op at a time. [`observed`] is the replica's
+//! side. It publishes to a [`feed::Feed`], at which readers and followers wait.
+
+mod barrier;
+mod feed;
+mod follower;
+mod observed;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use smol::future::FutureExt;
+use smol::{Timer, block_on};
+
+use crate::typed::{self, Application};
+use crate::{Context, OpNumber, RequestError, StateMachine, UnixTime};
+use barrier::Barrier;
+use feed::Feed;
+
+pub use follower::{Change, Follower, Gap};
+pub use observed::Observed;
+
+/// The default timeout of a linearizable read, as for a client's request.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// The op and the time of a state that is read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Position {
+    /// The state has all ops up to this [`Context::op`], and no later one. It is 0 before the first.
+    pub op: OpNumber,
+    /// As [`Context::time`]. In a linearizable read it is the time of the read, and otherwise that of the op.
+    pub time: UnixTime,
+    /// The same on the clock of [`Context::elapsed`].
+    pub elapsed: u64,
+}
+
+impl Position {
+    fn of(context: &Context) -> Position {
+        Position {
+            op: context.op,
+            time: context.time,
+            elapsed: context.elapsed,
+        }
+    }
+
+    /// The same op when the elapsed clock shows this time, unless it is past that.
+    fn at(self, elapsed: u64) -> Position {
+        if self.time == UnixTime(0) {
+            // Both clocks start at the wall time of the first op.
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            let elapsed = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+            return Position {
+                time: UnixTime(elapsed),
+                elapsed,
+                ..self
+            };
+        }
+        let passed = elapsed.saturating_sub(self.elapsed);
+        Position {
+            op: self.op,
+            time: UnixTime(self.time.0.saturating_add(passed)),
+            elapsed: self.elapsed + passed,
+        }
+    }
+}
+
+/// Why the local state wasn't read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LocalError {
+    /// The replica has stopped or failed, or its builder was dropped.
+    #[error("the replica has stopped")]
+    Stopped,
+    /// The time was up before the state was as required.
+    #[error("timed out while waiting for this replica's state")]
+    TimedOut,
+    /// The group didn't confirm that the state is current.
+    #[error("can't confirm that this replica's state is current: {0}")]
+    Unconfirmed(RequestError),
+    /// The primary can't confirm that for this replica, since it has no local state.
+    #[error(
+        "the primary can't confirm a local read: call `with_local_state` or `with_local_machine` on all replicas"
+    )]
+    Unsupported,
+    /// The client that asks the group can't be created.
+    #[error("can't ask the group whether this replica's state is current: {0}")]
+    Connect(String),
+}
+
+/// Calls a function with the state, while no op can change it.
+type View<T> = dyn Fn(&mut dyn FnMut(&T)) + Send + Sync;
+
+/// The state of the replica in this process, from [`Builder::with_local_state`](crate::Builder::with_local_state).
+/// Clones are the same handle. Its futures work under any runtime.
+///
+/// A closure gets the state while the replica waits, so it must be as short as an op. It must not call this handle or a
+/// client. For long work, clone what you need. If it panics, only its caller is affected.
+pub struct LocalState<T> {
+    view: Arc<View<T>>,
+    feed: Arc<Feed>,
+    barrier: Arc<Barrier>,
+    deadline: Duration,
+}
+
+impl<T> LocalState<T> {
+    /// The same handle, with another timeout for [`LocalState::read`]. The default is five seconds.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Duration) -> LocalState<T> {
+        LocalState { deadline, ..self }
+    }
+
+    /// Reads the state as it is, also without a quorum. It has only committed ops, but may lack any number of the latest:
+    /// the replica may be cut off, or still have its initial state. The position says how old it is.
+    ///
+    /// # Errors
+    /// [`LocalError::Stopped`].
+    pub fn read_stale<R>(&self, read: impl FnOnce(&T, Position) -> R) -> Result<R, LocalError> {
+        let mut read = Some(read);
+        let mut result = None;
+        (self.view)(&mut |state| {
+            let both = read.take().zip(self.feed.position());
+            result = both.map(|(read, position)| read(state, position));
+        });
+        result.ok_or(LocalError::Stopped)
+    }
+
+    /// Reads linearizably: the state has every op that completed before this call. It works at any replica, and costs a
+    /// round trip to another one unless this one has a lease.
+    ///
+    /// # Errors
+    /// See [`LocalError`]. A read can always be repeated.
+    pub async fn read<R>(&self, read: impl FnOnce(&T, Position) -> R) -> Result<R, LocalError> {
+        let started = Instant::now();
+        let client = self.feed.wait_for(|| self.barrier.client().transpose());
+        let client = within(self.deadline, client).await??;
+        let remaining = || self.deadline.saturating_sub(started.elapsed());
+        let required = barrier::ask(&client, remaining()).await?;
+        let mut read = Some(read);
+        let current = self.wait_until(|state, position| {
+            let read = read.take_if(|_| position.op >= required.op)?;
+            Some(read(state, position.at(required.elapsed)))
+        });
+        within(remaining(), current).await
+    }
+
+    /// As [`LocalState::read`], for a thread.
+    ///
+    /// # Errors
+    /// See [`LocalError`].
+    pub fn read_blocking<R>(&self, read: impl FnOnce(&T, Position) -> R) -> Result<R, LocalError> {
+        block_on(self.read(read))
+    }
+
+    /// Waits until `check` returns `Some`. It is called at once, and again after the replica has executed ops; it may not
+    /// see each state in between. The state is that of [`LocalState::read_stale`], so confirm a decision by a command.
+    ///
+    /// # Errors
+    /// [`LocalError::Stopped`].
+    pub async fn wait_until<R>(
+        &self,
+        mut check: impl FnMut(&T, Position) -> Option<R>,
+    ) -> Result<R, LocalError> {
+        let checked = self
+            .feed
+            .wait_for(|| self.read_stale(&mut check).transpose());
+        checked.await?
+    }
+
+    /// As [`LocalState::wait_until`], for a thread. `Duration::MAX` is no timeout.
+    ///
+    /// # Errors
+    /// [`LocalError::Stopped`] and [`LocalError::TimedOut`].
+    pub fn wait_until_blocking<R>(
+        &self,
+        timeout: Duration,
+        check: impl FnMut(&T, Position) -> Option<R>,
+    ) -> Result<R, LocalError> {
+        block_on(within(timeout, self.wait_until(check)))
+    }
+}
+
+impl<A: Application> LocalState<A> {
+    /// Follows the commands that this replica applies from now on, with their outputs.
+    #[must_use]
+    pub fn follow(&self) -> typed::Follower<A> {
+        Follower::new(self.clone(), follower::decode_typed::<A>)
+    }
+}
+
+impl<S: StateMachine> LocalState<S> {
+    /// Follows the ops that this replica applies from now on, with their results. Reads are left out.
+    #[must_use]
+    pub fn follow_bytes(&self) -> Follower<S> {
+        Follower::new(self.clone(), Some)
+    }
+}
+
+impl<T> Clone for LocalState<T> {
+    fn clone(&self) -> LocalState<T> {
+        LocalState {
+            view: Arc::clone(&self.view),
+            feed: Arc::clone(&self.feed),
+            barrier: Arc::clone(&self.barrier),
+            deadline: self.deadline,
+        }
+    }
+}
+
+impl<T> fmt::Debug for LocalState<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let position = self.feed.position();
+        f.debug_tuple("LocalState").field(&position).finish()
+    }
+}
+
+async fn within<R>(
+    timeout: Duration,
+    future: impl Future<Output = Result<R, LocalError>>,
+) -> Result<R, LocalError> {
+    let timed_out = async {
+        Timer::after(timeout).await;
+        Err(LocalError::TimedOut)
+    };
+    future.or(timed_out).await
+}

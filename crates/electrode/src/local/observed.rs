@@ -1,0 +1,168 @@
+//! The wrapper that shares a state machine with other threads, and publishes its changes.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use electrode_replica::OnProgress;
+
+use super::barrier::{self, Barrier, Required};
+use super::feed::Feed;
+use super::{Change, DEADLINE, Gap, LocalState, Position};
+use crate::forward::forward_descriptions;
+use crate::{Context, RestoreError, StateMachine};
+
+/// The state machine that [`Builder::with_local_state`](crate::Builder::with_local_state) makes. Its results and snapshots
+/// are those of `S`.
+pub struct Observed<S> {
+    machine: Arc<RwLock<S>>,
+    feed: Arc<Feed>,
+    barrier: Arc<Barrier>,
+    /// The position of the snapshot that is about to be restored.
+    restoring: Position,
+}
+
+impl<S: StateMachine + Send + Sync + 'static> Observed<S> {
+    pub(crate) fn new(machine: S) -> Observed<S> {
+        assert!(
+            machine.as_core().is_none(),
+            "Electrode's own state machines can't have a local state: use the store's watches"
+        );
+        Observed {
+            machine: Arc::new(RwLock::new(machine)),
+            feed: Arc::default(),
+            barrier: Arc::default(),
+            restoring: Position::default(),
+        }
+    }
+
+    /// A handle to the part of the machine that `view` returns.
+    pub(crate) fn local_state<T: 'static>(&self, view: fn(&S) -> &T) -> LocalState<T> {
+        let machine = Arc::clone(&self.machine);
+        let feed = Arc::clone(&self.feed);
+        LocalState {
+            view: Arc::new(move |read| {
+                let machine = machine.read().unwrap_or_else(PoisonError::into_inner);
+                // After a panic the state may be broken, and even `view` may run the user's code.
+                if feed.position().is_some() {
+                    read(view(&machine));
+                }
+            }),
+            feed: Arc::clone(&self.feed),
+            barrier: Arc::clone(&self.barrier),
+            deadline: DEADLINE,
+        }
+    }
+
+    pub(crate) fn on_progress(&self) -> OnProgress {
+        let feed = Arc::clone(&self.feed);
+        let barrier = Arc::clone(&self.barrier);
+        OnProgress(Arc::new(move |progress| {
+            feed.end_turn(Position::of(&progress.last), barrier.update(&progress));
+        }))
+    }
+}
+
+impl<S> Observed<S> {
+    fn inner(&self) -> RwLockReadGuard<'_, S> {
+        self.machine.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs a step that changes the state. If it panics, no reader sees what it has left.
+    fn change<R>(&self, step: impl FnOnce(&mut S) -> R) -> R {
+        struct StopOnDrop<'a>(&'a Feed);
+
+        impl Drop for StopOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.stop();
+            }
+        }
+
+        let mut machine = self.machine.write().unwrap_or_else(PoisonError::into_inner);
+        let stop = StopOnDrop(&self.feed);
+        let result = step(&mut machine);
+        std::mem::forget(stop);
+        result
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl<S: StateMachine> StateMachine for Observed<S> {
+    type Snapshot = S::Snapshot;
+
+    forward_descriptions!();
+
+    fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
+        if self.inner().is_read(op) {
+            // A read is no change, and its panic doesn't stop the replica.
+            let mut machine = self.machine.write().unwrap_or_else(PoisonError::into_inner);
+            return machine.apply(context, op);
+        }
+        self.change(|machine| {
+            let result = machine.apply(context, op);
+            self.feed
+                .publish(Position::of(context), || Change::Applied {
+                    context: *context,
+                    command: op.to_vec(),
+                    output: result.clone(),
+                });
+            result
+        })
+    }
+
+    fn advance(&mut self, context: &Context) {
+        self.change(|machine| {
+            machine.advance(context);
+            (self.feed).publish(Position::of(context), || Change::Advanced(*context));
+        });
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        op == barrier::READ || self.inner().is_read(op)
+    }
+
+    fn timed_read(&self, elapsed: u64, op: &[u8]) -> Option<Vec<u8>> {
+        if op != barrier::READ {
+            return self.inner().timed_read(elapsed, op);
+        }
+        let op = self.feed.position()?.op;
+        Some(Required { op, elapsed }.encode())
+    }
+
+    fn keys(&self, op: &[u8], name: &mut dyn FnMut(&[u8])) -> bool {
+        op != barrier::READ && self.inner().keys(op, name)
+    }
+
+    fn is_cacheable(&self, op: &[u8]) -> bool {
+        op != barrier::READ && self.inner().is_cacheable(op)
+    }
+
+    fn snapshot(&self) -> S::Snapshot {
+        self.inner().snapshot()
+    }
+
+    fn before_restore(&mut self, last: &Context) {
+        self.restoring = Position::of(last);
+    }
+
+    fn restore(&mut self, snapshot: S::Snapshot) -> Result<(), RestoreError> {
+        self.change(|machine| {
+            machine.restore(snapshot)?;
+            (self.feed).publish(self.restoring, || Change::Gap(Gap::Restored));
+            Ok(())
+        })
+    }
+}
+
+impl<S> Drop for Observed<S> {
+    fn drop(&mut self) {
+        self.barrier.close();
+        self.feed.stop();
+    }
+}
+
+impl<S> fmt::Debug for Observed<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let position = self.feed.position();
+        f.debug_tuple("Observed").field(&position).finish()
+    }
+}
