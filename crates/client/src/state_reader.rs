@@ -31,6 +31,9 @@ const SOON: Duration = Duration::from_millis(20);
 /// How long a replica may say nothing.
 const SILENT: Duration = Duration::from_secs(8);
 
+/// How long a replica may take to serialize its state.
+const SERIALIZING: Duration = Duration::from_secs(600);
+
 /// A checkpoint that a replica keeps for this reader.
 #[derive(Debug)]
 pub struct StateReader {
@@ -79,7 +82,8 @@ impl StateReader {
             early: BTreeMap::new(),
             asked: BTreeMap::new(),
         };
-        let until = Instant::now() + patience;
+        let begun = Instant::now();
+        let mut until = begun + patience;
         let name = reader.name;
         let wish = match from {
             Some(from) => Wish::Checkpoint { reader: name, from },
@@ -99,7 +103,13 @@ impl StateReader {
                         (reader.checkpoint, reader.log) = (checkpoint, log);
                         return Ok(reader);
                     }
-                    GroupReply::NotYet(why) => reason = Some(why),
+                    GroupReply::NotYet(why) => {
+                        // Another reader would make the replica begin again.
+                        if why == GroupReply::SERIALIZING && begun.elapsed() < SERIALIZING {
+                            until = Instant::now() + SILENT;
+                        }
+                        reason = Some(why);
+                    }
                     // A primary of an earlier release takes it for a change of the members.
                     _ if from.is_none() => return Err(MembershipError::TooOld),
                     GroupReply::Refused(why) => return Err(MembershipError::Refused(why)),

@@ -182,6 +182,11 @@ pub enum GroupReply {
     Waiting(Option<View>),
 }
 
+impl GroupReply {
+    /// The reason in a [`GroupReply::NotYet`] of a replica that keeps a checkpoint for the reader, and is encoding it.
+    pub const SERIALIZING: &str = "this replica is serializing its state";
+}
+
 /// Encodes into one allocation. A vector would grow in steps, and be copied at the end.
 pub(crate) fn encode_shared(value: &impl Serialize) -> Arc<[u8]> {
     let size = postcard::ser_flavors::Size::default();

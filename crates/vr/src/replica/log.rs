@@ -132,6 +132,16 @@ impl Log {
         self.slots.get(usize::try_from(index).ok()?)
     }
 
+    /// Makes room for so many entries while there are few, since growing copies all of them in one step.
+    pub(super) fn make_room(&mut self, entries: u64) {
+        let entries = usize::try_from(entries).unwrap_or(0);
+        if self.slots.capacity() < entries {
+            let mut larger = VecDeque::with_capacity(entries.next_power_of_two());
+            larger.append(&mut self.slots);
+            self.slots = larger;
+        }
+    }
+
     /// Appends one entry.
     pub(super) fn append(&mut self, entry: Entry) {
         let digest = chain(self.digest(), self.op().next(), &entry);

@@ -216,7 +216,8 @@ impl Replica<'_> {
             return;
         }
         let snapshot = self.machine.snapshot();
-        self.retention.state_bytes = crate::Source::estimated_length(&snapshot);
+        self.note_state(&snapshot);
+        let comparison = &mut self.integrity.comparison;
         if snapshot.deferred_length().is_some() {
             comparison.deferred.begin(self.commit, snapshot, self.now);
         } else {

@@ -186,7 +186,7 @@ impl Replica<'_> {
     /// Takes a checkpoint at the commit number, and keeps it as the latest.
     pub(in crate::replica) fn keep_checkpoint(&mut self) {
         let latest = self.checkpoint_of_now();
-        self.retention.state_bytes = crate::Source::estimated_length(&*latest.content);
+        self.note_state(&*latest.content);
         let fetches = Fetches::of(&self.peers, self.members(), self.now, &self.config.timing);
         self.checkpoints.keep(latest, |op| fetches.has(op));
     }
@@ -229,8 +229,14 @@ impl Replica<'_> {
                 (replica.resumes_after() == Some(base) || !is_archived)
                     && fits(&replica.log, pinned)
             };
-            while self.log.base() < end && !fits(&self.log, kept) && !is_wanted(self) {
+            let mut dropped = 0;
+            while self.log.base() < end
+                && !fits(&self.log, kept)
+                && !is_wanted(self)
+                && (dropped < self.retention.most_dropped() || !fits(&self.log, pinned))
+            {
                 self.drop_first_entry();
+                dropped += 1;
             }
             match behind {
                 Some((peer, _)) if !fits(&self.log, pinned) => self.give_up_on(peer),

@@ -78,7 +78,7 @@ impl Reader {
     /// The name of its checkpoint, and the length of the log after it.
     fn shown(&self) -> Result<(Shown, u64), &'static str> {
         if !self.checkpoint.prepare() {
-            return Err("the state is still being serialized; allow more time");
+            return Err(GroupReply::SERIALIZING);
         }
         let shown = Shown {
             op: self.checkpoint.op,

@@ -4,6 +4,7 @@ use super::log_readers::LogReaders;
 use crate::config::{Limits, Timing};
 use crate::effect::Write;
 use crate::ids::{OpNumber, Time};
+use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::replica::durability::stored::StoredCheckpoint;
 use crate::replica::log::wire_bytes;
@@ -22,6 +23,13 @@ const OLD_OF_LIMIT: usize = 64;
 
 /// An entry is old after at most so many nanoseconds, however long the timeouts are. It may keep a page of the allocator.
 const OLD_AFTER: u64 = 5_000_000_000;
+
+/// Beside a deferred state, a step drops at most so many entries. Such a state fills the processor's caches, and freeing
+/// the entries of a whole checkpoint would take many milliseconds.
+const DROPPED_IN_A_STEP: usize = 1024;
+
+/// For so many bytes of a deferred state the log has room for one entry. It grows that far while a peer fetches the state.
+const STATE_BYTES_PER_ENTRY: u64 = 1024;
 
 /// The bounds of the log on disk, which follow the group's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,10 +50,21 @@ pub(in crate::replica) struct Retention {
     old: OpNumber,
     /// The bytes of the state at the last checkpoint or digest.
     pub(in crate::replica) state_bytes: u64,
+    /// Whether another thread encodes that state.
+    is_deferred: bool,
     pub(super) readers: LogReaders,
 }
 
 impl Retention {
+    /// The most entries that a step drops, unless the log is beyond its bound.
+    pub(super) fn most_dropped(&self) -> usize {
+        if self.is_deferred {
+            DROPPED_IN_A_STEP
+        } else {
+            usize::MAX
+        }
+    }
+
     /// The bytes of old entries that stay.
     fn old_bytes(&self, limits: &Limits) -> usize {
         let of_state = usize::try_from(self.state_bytes / OLD_OF_STATE).unwrap_or(usize::MAX);
@@ -63,6 +82,18 @@ impl Retention {
 }
 
 impl Replica<'_> {
+    /// Notes the size of the state in a snapshot or checkpoint that was just taken.
+    pub(in crate::replica) fn note_state(&mut self, state: &impl Pieces) {
+        let deferred_length = state.deferred_length();
+        self.retention.state_bytes = deferred_length.unwrap_or_else(|| state.length());
+        self.retention.is_deferred = deferred_length.is_some();
+        if let Some(length) = deferred_length {
+            let entries = length / STATE_BYTES_PER_ENTRY;
+            self.log
+                .make_room(entries.min(self.config.limits.pinned_ops()));
+        }
+    }
+
     fn share_of_memory(&self, part: u64) -> Option<usize> {
         let limit = self.machine.stored_settings()?.memory_limit?;
         usize::try_from(limit / part).ok()
@@ -154,6 +185,9 @@ impl Replica<'_> {
     /// Drops early what the next checkpoint would drop for its bytes, unless a peer may need it. New
     /// entries then reuse that memory. If it were freed at once, the system would take it back.
     pub(in crate::replica) fn trim_gradually(&mut self) {
+        if self.retention.is_deferred && self.status == Status::Normal {
+            return self.trim_log();
+        }
         let (kept, _) = self.retained_bytes();
         if self.log.bytes() <= kept {
             return;
@@ -197,6 +231,8 @@ impl Replica<'_> {
             Some(self.may_be_resent_after()),
         ];
         let end = needed.into_iter().flatten().fold(end, Ord::min);
+        let most_dropped = self.retention.most_dropped() as u64;
+        let end = end.min(OpNumber(self.log.base().0.saturating_add(most_dropped)));
         while self.log.base() < end && self.log.bytes() > most {
             self.drop_first_entry();
         }
