@@ -414,7 +414,12 @@ async fn receive(shared: Arc<Shared>, from: ReplicaId, Peer { address, socket }:
     let mut buffer = vec![0; MAX_DATAGRAM];
     loop {
         match socket.recv(&mut buffer).await {
-            Ok(length) => shared.on_datagram(from, address, &buffer[..length]),
+            Ok(length) => {
+                if !shared.on_datagram(from, address, &buffer[..length]) {
+                    // No reply is due, so another call would find nothing. It reports any error.
+                    let _ = socket.readable().await;
+                }
+            }
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 shared.state().session.on_refused(from);
             }
@@ -440,9 +445,23 @@ async fn follow_streams(shared: Arc<Shared>, events: smol::Async<OwnedFd>) {
     }
 }
 
-/// Gives a replica's message to the session, and its result to the caller.
+/// Results for their callers. They are delivered when the state is unlocked, since a caller that wakes locks it at once.
+#[derive(Default)]
+struct Results(Vec<(oneshot::Sender<Outcome>, Outcome)>);
+
+impl Results {
+    fn deliver(self) {
+        for (caller, outcome) in self.0 {
+            // The caller may have dropped its future.
+            let _ = caller.send(outcome);
+        }
+    }
+}
+
+/// Gives a replica's message to the session, and keeps its result for the caller.
 fn take(
     (session, waiting): (&mut Session, &mut HashMap<u64, oneshot::Sender<Outcome>>),
+    results: &mut Results,
     key: Option<&ClientKey>,
     (now, from): (Time, ReplicaId),
     message: &[u8],
@@ -452,8 +471,9 @@ fn take(
             if let Some(done) = session.on_reply(now, from, &reply)
                 && let Some(answer) = waiting.remove(&done.token)
             {
-                // The caller may have dropped its future.
-                let _ = answer.send(Ok((done.result.to_vec(), done.number)));
+                results
+                    .0
+                    .push((answer, Ok((done.result.to_vec(), done.number))));
             }
         }
         Err(error) => match decode_challenge(message) {
@@ -615,7 +635,9 @@ impl Shared {
         resolving.detach();
     }
 
-    fn on_datagram(self: &Arc<Shared>, from: ReplicaId, address: SocketAddr, bytes: &[u8]) {
+    /// Returns whether requests still wait.
+    fn on_datagram(self: &Arc<Shared>, from: ReplicaId, address: SocketAddr, bytes: &[u8]) -> bool {
+        let mut results = Results::default();
         let now = self.now();
         let mut state = self.state();
         // Another replica may have this address by now.
@@ -632,13 +654,24 @@ impl Shared {
         } = &mut *state;
         load.note(now, waiting.len());
         endpoint.on_datagram(now, address, bytes, |message| {
-            take((session, waiting), key.as_ref(), (now, from), message);
+            take(
+                (session, waiting),
+                &mut results,
+                key.as_ref(),
+                (now, from),
+                message,
+            );
         });
         self.follow_members(&mut state);
         self.flush(&mut state, now);
+        let is_waiting = !state.waiting.is_empty();
+        drop(state);
+        results.deliver();
+        is_waiting
     }
 
     fn on_events(self: &Arc<Shared>) {
+        let mut results = Results::default();
         let now = self.now();
         let mut state = self.state();
         let State {
@@ -654,11 +687,19 @@ impl Shared {
         endpoint.on_events(now, &tcp.events(), tcp, |address, message| {
             if let Some((from, _)) = peer_at(peers, address) {
                 routes.answered(from);
-                take((session, waiting), key.as_ref(), (now, from), message);
+                take(
+                    (session, waiting),
+                    &mut results,
+                    key.as_ref(),
+                    (now, from),
+                    message,
+                );
             }
         });
         self.follow_members(&mut state);
         self.flush(&mut state, now);
+        drop(state);
+        results.deliver();
     }
 
     fn on_time(self: &Arc<Shared>) {

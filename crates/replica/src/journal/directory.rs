@@ -23,6 +23,10 @@ const AHEAD_IF_LOW: u64 = 16 << 10;
 /// Most bytes of one read. Longer ones of a file that isn't cached take up to twice the time.
 const READ_AT_ONCE: usize = 2 << 20;
 
+/// A read of at most so many bytes doesn't ask for the file's length. After a `stat`, Linux gives the next write a new
+/// timestamp, and its sync may have to write the inode too. The log's end is read after most syncs.
+const SHORT_READ: usize = 4096;
+
 /// Zeros are written a page at a time. Longer writes get larger folios, of which each sync writes more.
 static ZEROS: [u8; 4096] = [0; 4096];
 
@@ -163,7 +167,11 @@ impl Files for Directory {
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         READS.fetch_add(1, Ordering::Relaxed);
         let mut file = File::open(self.path.join(name))?;
-        let left = file.metadata()?.len().saturating_sub(offset);
+        let left = if length <= SHORT_READ {
+            u64::MAX
+        } else {
+            file.metadata()?.len().saturating_sub(offset)
+        };
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(usize::try_from(left).map_or(length, |left| left.min(length)))?;
         file.seek(SeekFrom::Start(offset))?;
