@@ -6,6 +6,7 @@
 mod barrier;
 mod feed;
 mod follower;
+mod held;
 mod observed;
 
 use std::fmt;
@@ -19,6 +20,7 @@ use crate::typed::{self, Application};
 use crate::{Context, OpNumber, RequestError, StateMachine, UnixTime};
 use barrier::Barrier;
 use feed::Feed;
+use held::Held;
 
 pub use follower::{Change, Follower, Gap};
 pub use observed::Observed;
@@ -75,6 +77,16 @@ pub enum LocalError {
     /// The replica has stopped or failed, or its builder was dropped.
     #[error("the replica has stopped")]
     Stopped,
+    /// The replica hasn't caught up with its group since its start, so its state may be empty or long outdated.
+    #[error(
+        "the replica hasn't caught up with its group since its start: wait for that by `wait_until`"
+    )]
+    Starting,
+    /// The call came from inside a closure that has the state, or from the state machine.
+    #[error(
+        "the local state was used inside a closure that has it: use that closure's argument instead"
+    )]
+    Nested,
     /// The time was up before the state was as required.
     #[error("timed out while waiting for this replica's state")]
     TimedOut,
@@ -92,13 +104,13 @@ pub enum LocalError {
 }
 
 /// Calls a function with the state, while no op can change it.
-type View<T> = dyn Fn(&mut dyn FnMut(&T)) + Send + Sync;
+type View<T> = dyn Fn(&mut dyn FnMut(&T, Position)) -> Result<(), LocalError> + Send + Sync;
 
 /// The state of the replica in this process, from [`Builder::with_local_state`](crate::Builder::with_local_state).
 /// Clones are the same handle. Its futures work under any runtime.
 ///
-/// A closure gets the state while the replica waits, so it must be as short as an op. It must not call this handle or a
-/// client. For long work, clone what you need. If it panics, only its caller is affected.
+/// A closure gets the state while the replica waits, so it must be as short as an op. It must not call a client, and a
+/// call of this handle fails there. For long work, clone what you need. If it panics, only its caller is affected.
 pub struct LocalState<T> {
     view: Arc<View<T>>,
     feed: Arc<Feed>,
@@ -113,19 +125,20 @@ impl<T> LocalState<T> {
         LocalState { deadline, ..self }
     }
 
-    /// Reads the state as it is, also without a quorum. It has only committed ops, but may lack any number of the latest:
-    /// the replica may be cut off, or still have its initial state. The position says how old it is.
+    /// Reads the state as it is, also without a quorum. It has only committed ops, but lacks any number of the latest
+    /// while the replica is cut off.
     ///
     /// # Errors
-    /// [`LocalError::Stopped`].
+    /// [`LocalError::Starting`] and [`LocalError::Stopped`].
     pub fn read_stale<R>(&self, read: impl FnOnce(&T, Position) -> R) -> Result<R, LocalError> {
+        Held::refuse()?;
         let mut read = Some(read);
         let mut result = None;
-        (self.view)(&mut |state| {
-            let both = read.take().zip(self.feed.position());
-            result = both.map(|(read, position)| read(state, position));
-        });
-        result.ok_or(LocalError::Stopped)
+        (self.view)(&mut |state, position| {
+            let _held = Held::mark();
+            result = read.take().map(|read| read(state, position));
+        })?;
+        Ok(result.expect("a view that succeeds calls its function"))
     }
 
     /// Reads linearizably: the state has every op that completed before this call. It works at any replica, and costs a
@@ -155,7 +168,7 @@ impl<T> LocalState<T> {
         block_on(self.read(read))
     }
 
-    /// Waits until `check` returns `Some`. It is called at once, and again after the replica has executed ops; it may not
+    /// Waits until `check` returns `Some`. It is called once the replica has caught up, and again after the replica has executed ops; it may not
     /// see each state in between. The state is that of [`LocalState::read_stale`], so confirm a decision by a command.
     ///
     /// # Errors
@@ -164,9 +177,10 @@ impl<T> LocalState<T> {
         &self,
         mut check: impl FnMut(&T, Position) -> Option<R>,
     ) -> Result<R, LocalError> {
-        let checked = self
-            .feed
-            .wait_for(|| self.read_stale(&mut check).transpose());
+        let checked = self.feed.wait_for(|| match self.read_stale(&mut check) {
+            Err(LocalError::Starting) => None,
+            checked => checked.transpose(),
+        });
         checked.await?
     }
 

@@ -47,7 +47,7 @@ use crate::key_files;
 use crate::linux::{Linux, Outgoing, Streaming};
 use crate::options::{Options, Reload};
 use crate::outvoted::OutvotedFiles;
-use crate::progress::OnProgress;
+use crate::progress::ProgressWatch;
 use crate::reactor::{CLIENT, Reactor, Ready, Source};
 use crate::redis_port::RedisPort;
 use crate::role::RoleWatch;
@@ -85,7 +85,7 @@ pub struct Process<'m> {
     require_client_key: bool,
     reload: Option<Reload>,
     roles: RoleWatch,
-    on_progress: Option<OnProgress>,
+    progress: Option<ProgressWatch>,
     coming: Coming,
     moving: Moving,
     resolving: Resolving,
@@ -279,7 +279,7 @@ impl<'m> Process<'m> {
             require_client_key: options.require_client_key,
             reload: options.reload,
             roles: RoleWatch::new(options.on_role),
-            on_progress: options.on_progress,
+            progress: options.on_progress.map(ProgressWatch::new),
             coming: Coming::begin(now),
             moving,
             resolving: Resolving::new(options.resolver, now),
@@ -593,8 +593,8 @@ impl<'m> Process<'m> {
         let core = self.driver.core();
         let (leads, op, commit) = (core.is_in_office(), core.op(), core.commit());
         (self.linux.commit_times).look(self.driver.now(), leads, op, commit);
-        if let Some(on_progress) = &self.on_progress {
-            on_progress.report(&self.driver);
+        if let Some(progress) = &mut self.progress {
+            progress.report(&self.driver);
         }
         self.roles.update(core);
         self.look_around(ready);

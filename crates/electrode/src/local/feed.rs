@@ -3,8 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};
 
+use electrode_replica::Progress;
 use smol::channel::{Sender, bounded};
 
+use super::held::Held;
 use super::{Change, Gap, LocalError, Position};
 use crate::lock;
 
@@ -57,6 +59,7 @@ pub(super) struct Feed(Mutex<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     position: Position,
+    has_caught_up: bool,
     is_stopped: bool,
     queues: Vec<Weak<Mutex<Queue>>>,
     /// Whether something was published since the waiting tasks were last woken.
@@ -70,6 +73,19 @@ impl Feed {
     pub(super) fn position(&self) -> Option<Position> {
         let shared = lock(&self.0);
         (!shared.is_stopped).then_some(shared.position)
+    }
+
+    /// The position, if the state may be shown.
+    pub(super) fn shown_position(&self) -> Result<Position, LocalError> {
+        let shared = lock(&self.0);
+        if shared.is_stopped {
+            return Err(LocalError::Stopped);
+        }
+        (shared.has_caught_up.then_some(shared.position)).ok_or(LocalError::Starting)
+    }
+
+    pub(super) fn has_caught_up(&self) -> bool {
+        lock(&self.0).has_caught_up
     }
 
     /// A new follower's queue.
@@ -87,19 +103,26 @@ impl Feed {
     pub(super) fn publish(&self, position: Position, change: impl Fn() -> Change) {
         let mut shared = lock(&self.0);
         shared.position = position;
+        if !shared.has_caught_up {
+            // Replayed ops are no news. Each follower begins with a gap.
+            return;
+        }
         shared.has_news = true;
         for queue in shared.queues.iter().filter_map(Weak::upgrade) {
             lock(&queue).push(change());
         }
     }
 
-    /// The replica has ended a turn at this position, which counts ops that change no state too. Waking the tasks only
+    /// The replica has ended a turn. Its position counts ops that change no state too. Waking the tasks only
     /// now takes one system call for a whole batch of ops.
-    pub(super) fn end_turn(&self, position: Position, has_other_news: bool) {
+    pub(super) fn end_turn(&self, progress: &Progress<'_>, has_other_news: bool) {
+        let position = Position::of(&progress.last);
         let mut shared = lock(&self.0);
         let has_news = std::mem::take(&mut shared.has_news) || has_other_news;
-        if has_news || shared.position != position {
+        if has_news || shared.position != position || shared.has_caught_up != progress.has_caught_up
+        {
             shared.position = position;
+            shared.has_caught_up = progress.has_caught_up;
             let waiting = std::mem::take(&mut shared.waiting);
             drop(shared);
             drop(waiting);
@@ -117,6 +140,7 @@ impl Feed {
         &self,
         mut check: impl FnMut() -> Option<R>,
     ) -> Result<R, LocalError> {
+        Held::refuse()?;
         if let Some(result) = check() {
             return Ok(result);
         }

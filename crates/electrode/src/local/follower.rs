@@ -36,11 +36,11 @@ pub enum Change<C = Vec<u8>, O = Vec<u8>> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Gap {
-    /// The follower is new. This is always its first change.
+    /// The follower is new. This is always its first change, and comes once the replica has caught up after its start.
     Started,
     /// It has fallen 65,536 changes or 32 MiB behind, so those were dropped.
     Lagged,
-    /// A snapshot has replaced the state: at a start, to catch up, or to repair it. The state may be older than before.
+    /// A snapshot has replaced the state, to catch up or to repair it. The state may be older than before.
     Restored,
     /// A command was applied whose types this release can't decode.
     Undecodable,
@@ -49,7 +49,7 @@ pub enum Gap {
 /// The changes of a replica's state in the log's order, from [`LocalState::follow`].
 ///
 /// As an iterator it blocks; async programs call [`Follower::recv`]. The replica never waits for a follower. Each replica
-/// applies every op, and one that restarts applies some again, so [`Context::op`] has to make an outside effect idempotent.
+/// applies every op, so [`Context::op`] has to make an outside effect idempotent.
 pub struct Follower<T, C = Vec<u8>, O = Vec<u8>> {
     state: LocalState<T>,
     queue: Arc<Mutex<Queue>>,
@@ -81,7 +81,7 @@ impl<T, C, O> Follower<T, C, O> {
     /// after that state.
     ///
     /// # Errors
-    /// [`LocalError::Stopped`].
+    /// As [`LocalState::read_stale`].
     pub fn resync<R>(&mut self, read: impl FnOnce(&T, Position) -> R) -> Result<R, LocalError> {
         self.state.read_stale(|state, position| {
             lock(&self.queue).clear();
@@ -90,9 +90,10 @@ impl<T, C, O> Follower<T, C, O> {
     }
 
     async fn next_change(&self) -> Result<Change<C, O>, LocalError> {
-        let pop = || lock(&self.queue).pop();
+        let feed = &self.state.feed;
+        let pop = || feed.has_caught_up().then(|| lock(&self.queue).pop())?;
         let next = || std::iter::from_fn(pop).find_map(self.decode);
-        self.state.feed.wait_for(next).await
+        feed.wait_for(next).await
     }
 }
 

@@ -7,6 +7,7 @@ use electrode_replica::OnProgress;
 
 use super::barrier::{self, Barrier, Required};
 use super::feed::Feed;
+use super::held::Held;
 use super::{Change, DEADLINE, Gap, LocalState, Position};
 use crate::forward::forward_descriptions;
 use crate::{Context, RestoreError, StateMachine};
@@ -43,9 +44,9 @@ impl<S: StateMachine + Send + Sync + 'static> Observed<S> {
             view: Arc::new(move |read| {
                 let machine = machine.read().unwrap_or_else(PoisonError::into_inner);
                 // After a panic the state may be broken, and even `view` may run the user's code.
-                if feed.position().is_some() {
-                    read(view(&machine));
-                }
+                let position = feed.shown_position()?;
+                read(view(&machine), position);
+                Ok(())
             }),
             feed: Arc::clone(&self.feed),
             barrier: Arc::clone(&self.barrier),
@@ -57,7 +58,7 @@ impl<S: StateMachine + Send + Sync + 'static> Observed<S> {
         let feed = Arc::clone(&self.feed);
         let barrier = Arc::clone(&self.barrier);
         OnProgress(Arc::new(move |progress| {
-            feed.end_turn(Position::of(&progress.last), barrier.update(&progress));
+            feed.end_turn(&progress, barrier.update(&progress));
         }))
     }
 }
@@ -78,6 +79,7 @@ impl<S> Observed<S> {
         }
 
         let mut machine = self.machine.write().unwrap_or_else(PoisonError::into_inner);
+        let _held = Held::mark();
         let stop = StopOnDrop(&self.feed);
         let result = step(&mut machine);
         std::mem::forget(stop);

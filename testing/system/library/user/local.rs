@@ -8,7 +8,8 @@ use electrode::testing::Group;
 use electrode::typed::blocking::Client;
 use electrode::typed::{Application, Follower};
 use electrode::{
-    Change, Context, Gap, LocalError, LocalState, Position, Replica, RestoreError, StateMachine,
+    Change, Context, Durability, Gap, LocalError, LocalState, Position, Replica, RestoreError,
+    StateMachine,
 };
 use serde::{Deserialize, Serialize};
 
@@ -143,26 +144,29 @@ fn a_follower_gets_each_command_once_and_in_order_across_a_failover() {
 }
 
 #[test]
-fn a_restore_is_a_gap_and_a_resync_continues_right_after_the_state_that_it_reads() {
-    let (group, client) = observed_ledgers(1);
-    client.execute(deposit("ada", 100)).unwrap().unwrap();
-    let directory = tempfile::tempdir().unwrap();
-    let backup = directory.path().join("backup");
-    group.admin().unwrap().backup(&backup).unwrap();
-
-    let (sender, followers) = std::sync::mpsc::channel();
+fn a_restart_shows_no_old_state_and_replays_no_command() {
+    let (sender, handles) = std::sync::mpsc::channel();
     let replica = move || {
-        let (builder, state) = Replica::typed(Ledger::default()).with_local_state();
-        sender.send(state.follow()).unwrap();
+        let builder = Replica::typed(Ledger::default()).durability(Durability::Disk);
+        let (builder, state) = builder.with_local_state();
+        sender.send((state.follow(), state)).unwrap();
         builder
     };
-    let group = Group::restore(1, &backup, replica).unwrap();
-    let mut follower = followers.try_iter().last().unwrap();
-    assert!(matches!(next(&mut follower), Change::Gap(Gap::Started)));
-    assert!(matches!(next(&mut follower), Change::Gap(Gap::Restored)));
+    let mut group = Group::start(3, replica).unwrap();
     let client = Client::<Ledger>::from(group.client().unwrap());
-    client.execute(deposit("ada", 20)).unwrap().unwrap();
-    assert_eq!(follower.resync(ada), Ok(120));
+    for _ in 0..20 {
+        client.execute(deposit("ada", 1)).unwrap().unwrap();
+    }
+    (0..3).for_each(|index| group.crash(index).unwrap());
+    group.restart(0).unwrap();
+    let (mut follower, state) = handles.try_iter().last().unwrap();
+    assert_eq!(state.read_stale(ada), Err(LocalError::Starting));
+    assert!(follower.next_within(Duration::from_millis(50)).is_none());
+
+    (1..3).for_each(|index| group.restart(index).unwrap());
+    let first_seen = state.wait_until_blocking(TIMEOUT, |ledger, at| Some(ada(ledger, at)));
+    assert_eq!(first_seen, Ok(20));
+    assert!(matches!(next(&mut follower), Change::Gap(Gap::Started)));
     client.execute(deposit("ada", 3)).unwrap().unwrap();
     let Change::Applied { command, .. } = next(&mut follower) else {
         panic!("the deposit is missing");
@@ -170,10 +174,61 @@ fn a_restore_is_a_gap_and_a_resync_continues_right_after_the_state_that_it_reads
     assert!(matches!(command, Command::Deposit { amount: 3, .. }));
 }
 
+/// A sum. Replica 1 gets the first command wrong, which has the amount 0.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Faulty(u64);
+
+impl Application for Faulty {
+    const NAME: &str = "faulty";
+    type Command = u64;
+    type Output = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &Context, amount: u64) {
+        let is_wrong = amount == 0 && thread::current().name() == Some("replica 1");
+        self.0 += amount + u64::from(is_wrong);
+    }
+
+    fn query(&self, (): ()) {}
+}
+
 #[test]
-fn a_closure_that_panics_stops_nothing() {
+fn a_repair_is_a_gap_and_a_resync_continues_right_after_the_state_that_it_reads() {
+    let replica = || {
+        let builder = Replica::typed(Faulty(0)).background_snapshots();
+        builder.with_local_state().0
+    };
+    let group = Group::start(3, replica).unwrap();
+    let client = Client::<Faulty>::from(group.client().unwrap());
+    let state = local::<Faulty>(&group, 1);
+    let mut follower = state.follow();
+    assert_eq!(
+        follower.next_within(TIMEOUT),
+        Some(Change::Gap(Gap::Started))
+    );
+    client.execute(0).unwrap();
+    let mut changes = std::iter::from_fn(|| follower.next_within(TIMEOUT));
+    assert!(changes.any(|change| change == Change::Gap(Gap::Restored)));
+
+    client.execute(20).unwrap();
+    assert_eq!(state.read_blocking(|sum, _| sum.0), Ok(20));
+    assert_eq!(follower.resync(|sum, _| sum.0), Ok(20));
+    client.execute(3).unwrap();
+    let mut changes = std::iter::from_fn(|| follower.next_within(TIMEOUT));
+    let first = changes.find_map(|change| match change {
+        Change::Applied { command, .. } => Some(command),
+        _ => None,
+    });
+    assert_eq!(first, Some(3));
+}
+
+#[test]
+fn a_closure_that_panics_or_reads_again_stops_nothing() {
     let (group, client) = observed_ledgers(1);
     let state = local::<Ledger>(&group, 0);
+    let nested = state.read_blocking(|_, _| [state.read_stale(ada), state.read_blocking(ada)]);
+    assert_eq!(nested, Ok([const { Err(LocalError::Nested) }; 2]));
     let read = || state.read_stale(|_, _| panic!("a reader's bug"));
     assert!(catch_unwind(AssertUnwindSafe(read)).is_err());
     client.execute(deposit("ada", 1)).unwrap().unwrap();
@@ -231,6 +286,10 @@ fn a_machine_on_bytes_keeps_its_name_and_shows_no_state_that_a_panic_has_left() 
     assert_eq!(status[0].report.as_ref().unwrap().app, "Register");
     let state = local::<Register>(&group, 0);
     let mut follower = state.follow_bytes();
+    assert_eq!(
+        follower.next_within(TIMEOUT),
+        Some(Change::Gap(Gap::Started))
+    );
     let client = electrode::Client::connect(group.config()).unwrap();
     let client = client.with_deadline(TIMEOUT);
     let _requests = ["new", ""].map(|op| client.request(op));
