@@ -146,8 +146,8 @@ pub struct StatusReport {
     pub group: Option<String>,
     /// The digest of the log at `commit`. With encryption it is keyed by the first of `keys`.
     pub log_digest: String,
-    /// The digest of the state machine at `commit`, keyed in the same way. If computing it would serialize a state of
-    /// a megabyte or more, it is empty, unless the replicas have just compared their states at that op.
+    /// The digest of the state machine at `commit`, keyed in the same way. With background snapshots
+    /// it is empty, unless the replicas have just compared their states at that op.
     pub state_digest: String,
     /// How the replicas' states differ, if this replica has found that they do.
     pub divergence: Option<DivergenceReport>,

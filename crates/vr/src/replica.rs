@@ -264,7 +264,7 @@ impl<'m> Replica<'m> {
     /// The replica's state for people.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let (state_bytes, state_digest) = self.measure_state(u64::MAX);
+        let (state_bytes, state_digest) = self.measure_state(true);
         Snapshot {
             state_bytes,
             state_digest: state_digest.unwrap_or(Digest(0)),
@@ -272,12 +272,12 @@ impl<'m> Replica<'m> {
         }
     }
 
-    /// The state's length and digest. If that takes encoding the state, it is only done for a state that last had fewer
-    /// bytes than `copy_below`. Otherwise the length is the last known one, and the digest is that of a sample at this op.
+    /// The state's length and digest. If that takes encoding the state, it is only done if this thread
+    /// `may_encode`, and no other one does. Otherwise the length is the last known one, and the digest is that of a sample at this op.
     #[must_use]
-    pub fn measure_state(&self, copy_below: u64) -> (u64, Option<Digest>) {
+    pub fn measure_state(&self, may_encode: bool) -> (u64, Option<Digest>) {
         let known = self.retention.state_bytes;
-        let is_quick = !self.machine.copies_state() || known < copy_below;
+        let is_quick = !self.machine.copies_state() || may_encode;
         let state = is_quick.then(|| self.machine.snapshot());
         let sampled = self.integrity.sample_at(self.commit);
         let Some(state) = state else {

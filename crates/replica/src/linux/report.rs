@@ -23,9 +23,6 @@ use crate::{DivergenceReport, DriverReport, PeerReport, StatusReport};
 /// longer than the question, and any program may ask.
 const PER_SECOND: u32 = 200;
 
-/// A status request serializes a state for its digest only if that had fewer bytes than this.
-const COPIED_STATE_BYTES: u64 = 1 << 20;
-
 impl Linux {
     fn commit_rule(&self, driver: &Driver<'_>) -> &'static str {
         match driver.core().syncing() {
@@ -79,10 +76,7 @@ impl Linux {
     /// The whole report.
     pub(crate) fn report(&self, driver: &Driver<'_>, purpose: Purpose) -> StatusReport {
         let (core, door, now) = (driver.core().summary(), driver.door(), driver.now());
-        let (state_bytes, state_digest) = driver.core().measure_state(match purpose {
-            Purpose::Status => COPIED_STATE_BYTES,
-            Purpose::Monitoring => 0,
-        });
+        let (state_bytes, state_digest) = driver.core().measure_state(purpose == Purpose::Status);
         let own = door.index();
         let status = name(&core);
         let role = match core.role {

@@ -22,7 +22,7 @@ impl Process<'_> {
             return Ok(());
         };
         journal.check();
-        let (bytes, _) = self.driver.core().measure_state(0);
+        let (bytes, _) = self.driver.core().measure_state(false);
         let until = clock::now().plus(TIMEOUT + NS_PER_BYTE * bytes);
         while let Some(journal) = &self.linux.journal
             && self.driver.core().has_state()

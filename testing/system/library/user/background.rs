@@ -176,7 +176,7 @@ fn replicas_with_and_without_it_have_the_same_digests_and_read_each_others_check
 }
 
 #[test]
-fn health_checks_metrics_and_status_do_not_serialize_a_plain_state_of_a_megabyte() {
+fn health_checks_and_metrics_do_not_serialize_a_plain_state_of_a_megabyte() {
     let address = Arc::new(Mutex::new(None));
     let latest = Arc::clone(&address);
     let replica = move || {
@@ -202,7 +202,7 @@ fn health_checks_metrics_and_status_do_not_serialize_a_plain_state_of_a_megabyte
     // The replicas serialize their states to compare them, so one round without any is the proof.
     wait_until(|| {
         let passes = Probe::<MONITORED>::passes();
-        let [_, _, _, metrics] = ["/readyz", "/healthz", "/status.json", "/metrics"].map(get);
+        let [_, _, metrics] = ["/readyz", "/healthz", "/metrics"].map(get);
         let has_length = metrics.contains("\nelectrode_state_bytes 1048");
         has_length && Probe::<MONITORED>::passes() == passes
     });
