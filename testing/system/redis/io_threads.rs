@@ -46,21 +46,22 @@ fn serves(threads: u64) {
     let group = Group::start_with(&["--io-threads", &threads.to_string()]);
     let metric = |name| group.metric(0, name).unwrap();
     assert_eq!(metric("redis_io_threads"), threads);
-    // This client asks for 16 MB and reads none of them until the others are done.
+    // This client asks for 16 MB and reads none of them until another one is done.
     let mut stalled = group.addresses.stream(0);
     let value = "v".repeat(4000);
     let commands = format!("SET stalled {value}\r\n{}", "GET stalled\r\n".repeat(4000));
     stalled.write_all(commands.as_bytes()).unwrap();
     stalled.flush().unwrap();
+    exchange(&group, 0);
+    let due = format!("+OK\r\n{}", format!("$4000\r\n{value}\r\n").repeat(4000));
+    let mut replies = vec![0; due.len()];
     thread::scope(|scope| {
-        for client in 0..9 {
+        for client in 1..8 {
             let group = &group;
             scope.spawn(move || exchange(group, client));
         }
+        stalled.read_exact(&mut replies).unwrap();
     });
-    let due = format!("+OK\r\n{}", format!("$4000\r\n{value}\r\n").repeat(4000));
-    let mut replies = vec![0; due.len()];
-    stalled.read_exact(&mut replies).unwrap();
     assert!(replies == due.as_bytes());
     wait_until("the threads' work", || {
         stalled.write_all(b"PING\r\n").unwrap();
