@@ -634,7 +634,10 @@ impl CaughtUp {
             let op = world.process(node).map(|it| it.core().snapshot().op);
             // A replica that comes back with its disk may take some time to hear of later views.
             let follows = view(node) == Some(present);
-            if let (None, Some(op)) = (&seen, op.filter(|op| *op >= last && follows)) {
+            if world.leader() == Some(node) {
+                // A primary's kernel stores no op, and it may be a backup again at the end.
+                *seen = None;
+            } else if let (None, Some(op)) = (&seen, op.filter(|op| *op >= last && follows)) {
                 *seen = Some((op.0, world.checks.stored_by[node]));
             }
         }
