@@ -1,6 +1,6 @@
 //! Redis's protocol in a replica: existing programs speak to it by their client libraries.
 //!
-//! Everything runs on the replica's thread, between the driver's turns
+//! Commands run on the replica's thread, between the driver's turns
 //! (docs/internals/redis-port.md). Only [`net`] does I/O, so the simulator runs all the rest.
 //!
 //! | what | where |
