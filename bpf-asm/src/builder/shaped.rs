@@ -35,7 +35,7 @@ impl<T: 'static> Cell for Pointer<T> {
 /// struct. [`layout!`](crate::layout) and [`shape!`](crate::shape) implement it for structs.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no description for BTF",
-    note = "declare it by `layout!`, or describe it by `shape!`"
+    note = "use a struct with `#[derive(Data)]`; for the builder, declare it by `layout!`, or describe it by `shape!`"
 )]
 pub trait Shaped: 'static {
     /// Its description.

@@ -60,6 +60,8 @@ pub struct EventInput {
     pub signals: Vec<u32>,
     /// Memory of the kernel or the process, by its address.
     memory: BTreeMap<u64, Vec<u8>>,
+    /// Whether the context was made of registers, which only probes and perf events get.
+    pub(crate) has_registers: bool,
 }
 
 /// An address in the kernel that no other thread has.
@@ -121,7 +123,10 @@ impl EventInput {
                 .zip(value.to_ne_bytes())
                 .for_each(|(to, from)| *to = from);
         }
-        EventInput::new(context)
+        EventInput {
+            has_registers: true,
+            ..EventInput::new(context)
+        }
     }
 
     /// The same, caused by this process and its first thread.

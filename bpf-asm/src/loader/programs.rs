@@ -14,6 +14,7 @@ use crate::builder::{
     SockOps, SocketFilter, Tc, TpBtf, Tracepoint, Uprobe, Uretprobe, Xdp,
 };
 use crate::harness::Outcome;
+use crate::hook::ProgramType;
 use crate::interpreter::{Input, SkbInput, XdpInput};
 use crate::lang::Data;
 use crate::usdt::Probe;
@@ -65,7 +66,7 @@ impl<K> Loaded<K> {
     /// On a harness: calls it with an event, or with a packet and its metadata.
     ///
     /// # Errors
-    /// It broke a rule, or the tool runs in the kernel.
+    /// It broke a rule, the event is for another kind of hook, or the tool runs in the kernel.
     pub fn simulate(&self, input: impl Into<Input>) -> Result<Outcome, ToolError> {
         let Some(harness) = self.tool.harness() else {
             return Err(self.failed(
@@ -73,6 +74,17 @@ impl<K> Loaded<K> {
                 "the tool runs in the kernel: make it by `on_harness`",
             ));
         };
+        let input = input.into();
+        let program_type = self.entry().kind.hook().program_type;
+        if matches!(&input, Input::Event(event) if event.has_registers)
+            && !matches!(program_type, ProgramType::Kprobe | ProgramType::PerfEvent)
+        {
+            return Err(self.failed(
+                "simulate",
+                "`call`, `syscall` and `returned` make registers, which this hook doesn't get: use `EventInput::words` for \
+                 arguments, or `EventInput::new` for a tracepoint's record or a struct",
+            ));
+        }
         Ok(harness.run(self.name(), input)?)
     }
 

@@ -34,7 +34,7 @@ pub(super) enum Engine {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) name: String,
-    kind: ProgramKind,
+    pub(super) kind: ProgramKind,
     /// The function or the tracepoint that its `#[program]` names.
     pub(super) place: Option<String>,
     /// aya's links, which detach when they are dropped.

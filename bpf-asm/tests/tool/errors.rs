@@ -2,7 +2,7 @@
 
 #![allow(non_camel_case_types)]
 
-use bpf_asm::interpreter::XdpInput;
+use bpf_asm::interpreter::{EventInput, XdpInput};
 use bpf_asm::lang::*;
 use bpf_asm::loader::ToolError;
 use electrode_testkit::{require_root, skip};
@@ -80,6 +80,27 @@ fn a_missing_place_and_a_constant_of_another_type_are_errors() {
         built.constant(&Constant::new("limit", 0u8), &1),
         &["`limit`", "another type"],
     );
+}
+
+#[test]
+fn registers_for_a_hook_that_gets_none_are_an_error_whose_advice_works() {
+    let tool = Faulty::on_harness(0).unwrap();
+    for event in [
+        EventInput::call(&[1]),
+        EventInput::syscall(&[1]),
+        EventInput::returned(1),
+    ] {
+        says(
+            tool.unplaced.simulate(event.clone()),
+            &["`unplaced`", "EventInput::words"],
+        );
+        says(
+            tool.traces.simulate(event),
+            &["`traces`", "EventInput::new"],
+        );
+    }
+    tool.unplaced.simulate(EventInput::words(&[1])).unwrap();
+    tool.traces.simulate(EventInput::new([0; 16])).unwrap();
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::Failure;
 #[argh(
     subcommand,
     name = "build",
-    note = "It runs `cargo run -- --object FILE`, so any project can answer to that.",
+    note = "It runs `cargo run -- --object FILE`, so any project can answer to that. One with several binaries \
+            names it by `default-run` in its Cargo.toml.",
     error_code(1, "the project can't be built")
 )]
 pub(crate) struct Build {
