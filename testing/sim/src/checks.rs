@@ -223,7 +223,7 @@ impl Checks {
         let begun = Replica::begin_with(config, Start::New, saved, machine, Time(0), Nonce(0));
         let verdict = match begun {
             Ok(replica) if replica.ledger().flaw() != 0 => Ok(()),
-            Ok(replica) => self.states.check(&replica.snapshot(), node),
+            Ok(replica) => self.states.check(&replica.observe(), node),
             Err(error) => Err(format!(
                 "the backup of replica {node} is of no use: {error}"
             )),
@@ -363,7 +363,7 @@ impl Checks {
         );
         self.require(committed::RULE, verdict);
         if replica.ledger().flaw() == 0 {
-            let verdict = self.states.check(&replica.snapshot(), node);
+            let verdict = self.states.check(&replica.observe(), node);
             self.require(states::RULE, verdict);
         }
         if leads {

@@ -14,6 +14,7 @@ mod card;
 mod checks;
 mod client;
 mod coordination;
+mod deferred;
 mod disk;
 mod exhaustive;
 mod flood;

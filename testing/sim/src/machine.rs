@@ -19,10 +19,11 @@ use std::rc::Rc;
 use electrode_store::Kv;
 use electrode_vr::pieces::Joined;
 use electrode_vr::{
-    AnyMachine, Context, CoreMachine, Credit, OpClass, OpNumber, Payload, Replica, RestoreError,
-    StateMachine, Step, StoredSettings, UnixTime,
+    AnyMachine, Context, CoreMachine, Credit, OpClass, OpNumber, Payload, Pieces, Replica,
+    RestoreError, Snapshot, StateMachine, Step, StoredSettings, UnixTime,
 };
 
+use crate::deferred::Deferred;
 use crate::guest::{Guest, Instance};
 use crate::service::Store;
 
@@ -63,6 +64,9 @@ pub(crate) struct Blind {
 /// An op's key: its number among the client's ops, and the client.
 pub(crate) type OpKey = (u64, u64);
 
+/// The ledger's numbers, and the store.
+type State = Joined<Vec<u8>, Kv>;
+
 /// Executes each client's ops exactly once and in the order of their numbers, or panics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
@@ -79,6 +83,8 @@ pub(crate) struct Ledger {
     flaw: u64,
     /// The flaw that it gets with its next op; 0: none.
     next_flaw: Cell<u64>,
+    /// Whether its snapshots behave as if another thread encoded them.
+    defers: bool,
     /// How often its state was replaced.
     pub(crate) restores: u64,
     /// The executions that the checks haven't seen yet.
@@ -89,11 +95,23 @@ pub(crate) struct Ledger {
 pub(crate) trait WithLedger {
     /// Its state machine.
     fn ledger(&self) -> &Ledger;
+
+    /// As [`Replica::snapshot`], but it has the state's digest even if snapshots are deferred.
+    fn observe(&self) -> Snapshot;
 }
 
 impl WithLedger for Replica<'_> {
     fn ledger(&self) -> &Ledger {
         self.machine().inspect()
+    }
+
+    fn observe(&self) -> Snapshot {
+        let state = self.ledger().state();
+        Snapshot {
+            state_bytes: state.length(),
+            state_digest: state.digest(),
+            ..self.summary()
+        }
     }
 }
 
@@ -189,6 +207,25 @@ impl Ledger {
         Ledger { store, ..self }
     }
 
+    /// The same with deferred snapshots, or without.
+    pub(crate) fn deferring(self, defers: bool) -> Ledger {
+        Ledger { defers, ..self }
+    }
+
+    /// The polls that the work on its next snapshot takes, if that is deferred.
+    fn polls(&self) -> Option<u64> {
+        self.defers.then_some(self.executed % 4)
+    }
+
+    fn state(&self) -> State {
+        let mut numbers = vec![self.executed, self.time.0, self.flaw];
+        for (client, number) in &self.latest {
+            numbers.extend([*client, *number]);
+        }
+        let numbers = numbers.iter().flat_map(|number| number.to_le_bytes());
+        Joined::new(numbers.collect(), self.store.look(|store| store.snapshot()))
+    }
+
     /// The same in the wrapper that ships.
     pub(crate) fn wrapped(self) -> AnyMachine<'static> {
         AnyMachine::inspectable(self)
@@ -221,8 +258,7 @@ impl Ledger {
 
 #[deny(clippy::missing_trait_methods)]
 impl StateMachine for Ledger {
-    /// The ledger's numbers, and the store.
-    type Snapshot = Joined<Vec<u8>, Kv>;
+    type Snapshot = Deferred<State>;
 
     fn apply(&mut self, context: &Context, op: &[u8]) -> Vec<u8> {
         if self.is_of_front(op) {
@@ -336,17 +372,12 @@ impl StateMachine for Ledger {
 
     fn before_restore(&mut self, _: &Context) {}
 
-    fn snapshot(&self) -> Joined<Vec<u8>, Kv> {
-        let mut numbers = vec![self.executed, self.time.0, self.flaw];
-        for (client, number) in &self.latest {
-            numbers.extend([*client, *number]);
-        }
-        let numbers = numbers.iter().flat_map(|number| number.to_le_bytes());
-        Joined::new(numbers.collect(), self.store.look(|store| store.snapshot()))
+    fn snapshot(&self) -> Deferred<State> {
+        Deferred::taken(self.state(), self.polls())
     }
 
-    fn restore(&mut self, snapshot: Joined<Vec<u8>, Kv>) -> Result<(), RestoreError> {
-        let (numbers, store) = snapshot.both();
+    fn restore(&mut self, snapshot: Deferred<State>) -> Result<(), RestoreError> {
+        let (numbers, store) = snapshot.content.both();
         let numbers: Vec<u64> = numbers.chunks(8).map(|number| word(number, 0)).collect();
         let [executed, time, flaw, latest @ ..] = &numbers[..] else {
             return Err(RestoreError("cut short".into()));
@@ -362,11 +393,11 @@ impl StateMachine for Ledger {
         Ok(())
     }
 
-    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Joined<Vec<u8>, Kv>>> {
+    fn as_core(&self) -> Option<&dyn CoreMachine<Snapshot = Deferred<State>>> {
         Some(self)
     }
 
-    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Joined<Vec<u8>, Kv>>> {
+    fn as_core_mut(&mut self) -> Option<&mut dyn CoreMachine<Snapshot = Deferred<State>>> {
         Some(self)
     }
 }
@@ -450,11 +481,12 @@ impl CoreMachine for Ledger {
         self.store.look(|store| store.stored_settings())
     }
 
-    fn empty_snapshot(&self) -> Joined<Vec<u8>, Kv> {
-        Joined::empty_with(self.store.look(|store| store.empty_snapshot()))
+    fn empty_snapshot(&self) -> Deferred<State> {
+        let empty = Joined::empty_with(self.store.look(|store| store.empty_snapshot()));
+        Deferred::to_receive(empty, self.polls())
     }
 
-    fn migrate_snapshot(&self, _: &[u8]) -> Result<Joined<Vec<u8>, Kv>, RestoreError> {
+    fn migrate_snapshot(&self, _: &[u8]) -> Result<Deferred<State>, RestoreError> {
         Err(RestoreError("no ledger has disk format 1".into()))
     }
 }
@@ -489,7 +521,7 @@ mod tests {
         }
         let mut other = Ledger::default();
         other.restore(ledger.snapshot()).unwrap();
-        assert_eq!(other.snapshot(), ledger.snapshot());
+        assert_eq!(other.state(), ledger.state());
         assert_eq!(place_of(&other.apply(&CONTEXT, &op(2, 6))), 4);
         assert!(other.has((2, 6)) && !other.has((3, 5)));
     }

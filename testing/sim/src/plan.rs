@@ -191,6 +191,8 @@ pub struct Plan {
     pub(crate) checks_moves: bool,
     /// An archiver follows the group.
     pub(crate) archives: bool,
+    /// Snapshots behave as if another thread encoded and decoded them.
+    pub(crate) defers_snapshots: bool,
     /// The highest level of operations that this replica knows.
     pub(crate) level: u32,
     /// Nanoseconds: the longest pause between two wishes of an operator who changes the group's
@@ -378,6 +380,7 @@ impl Plan {
             divergence: false,
             checks_moves: false,
             archives: false,
+            defers_snapshots: false,
             level: 0,
             changes: changes(seed, replicas, only_loss),
         };
@@ -526,6 +529,15 @@ impl Plan {
         self
     }
 
+    /// The same with snapshots that aren't ready at once, like the library's background snapshots.
+    #[must_use]
+    pub fn deferring_snapshots(self) -> Plan {
+        Plan {
+            defers_snapshots: true,
+            ..self
+        }
+    }
+
     /// The same with the features that the seed chooses. Each even seed has all those of the production set-up.
     #[cfg(feature = "cli")]
     #[must_use]
@@ -541,6 +553,9 @@ impl Plan {
         }
         if is_production || random.chance(250) {
             self = self.adaptive();
+        }
+        if !is_production && random.chance(400) {
+            self = self.deferring_snapshots();
         }
         self
     }

@@ -876,7 +876,7 @@ fn report(world: &World) -> Report {
         digest: committed.digest(last).map_or(0, |digest| digest.0),
         state: world
             .process(0)
-            .map_or(0, |process| process.core().snapshot().state_digest.0),
+            .map_or(0, |process| process.core().observe().state_digest.0),
         replies: replies(world),
     }
 }

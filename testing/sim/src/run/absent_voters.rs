@@ -12,6 +12,7 @@ use crate::Programs;
 use crate::checks::adaptive::CUT;
 use crate::checks::{Rule, Violation};
 use crate::disk::Disk;
+use crate::machine::WithLedger;
 use crate::plan::{MS, US};
 use crate::process::Process;
 use crate::random::Random;
@@ -254,7 +255,7 @@ fn converge(world: &mut World) -> Result<OpNumber, Violation> {
     world.heal();
     world.give_clients(0);
     let agree = |world: &mut World| {
-        let ends: Vec<_> = cores(world).map(Replica::snapshot).collect();
+        let ends: Vec<_> = cores(world).map(Replica::observe).collect();
         let ends: Vec<_> = ends
             .iter()
             .map(|end| (end.op, end.commit, end.log_digest, end.state_digest))
