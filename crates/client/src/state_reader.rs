@@ -18,8 +18,14 @@ use crate::membership::MembershipError;
 /// Bytes of a piece; a replica may give fewer.
 const PIECE: u32 = 256 << 10;
 
-/// How many pieces are on their way at once: in datagrams, and on a stream.
-const AHEAD: [usize; 2] = [2, 32];
+/// How many pieces are on their way at once in datagrams.
+const AHEAD_IN_DATAGRAMS: u128 = 2;
+
+/// The same on a stream: the least and the most.
+const AHEAD_ON_STREAM: (u128, u128) = (4, 32);
+
+/// A piece takes so long at a gigabyte a second.
+const PIECE_TIME: Duration = Duration::from_micros(250);
 
 /// How long a piece may take before it is asked for again. Two of them take less on a link of ten
 /// megabits.
@@ -47,6 +53,8 @@ pub struct StateReader {
     next: u64,
     /// How many bytes a piece has, once one has come.
     piece: u64,
+    /// The shortest time from a request to its piece.
+    round_trip: Duration,
     /// Pieces that have come before their turn, by their offset.
     early: BTreeMap<u64, Vec<u8>>,
     /// When each of the missing ones was asked for.
@@ -79,6 +87,7 @@ impl StateReader {
             log: 0,
             next: 0,
             piece: 0,
+            round_trip: Duration::MAX,
             early: BTreeMap::new(),
             asked: BTreeMap::new(),
         };
@@ -165,7 +174,9 @@ impl StateReader {
                 continue;
             };
             heard = Instant::now();
-            self.asked.remove(&offset);
+            if let Some(asked) = self.asked.remove(&offset) {
+                self.round_trip = self.round_trip.min(heard - asked);
+            }
             self.piece = self.piece.max(piece.len() as u64);
             if !piece.is_empty() {
                 self.early.insert(offset, piece);
@@ -175,8 +186,13 @@ impl StateReader {
 
     /// Asks for the next pieces; for the first one alone until it is known how long they are.
     fn ask_ahead(&mut self) {
-        let most = AHEAD[usize::from(self.socket.socket.has_stream_from(self.replica))];
-        let ahead = if self.piece == 0 { 1 } else { most };
+        let ahead = if self.piece == 0 {
+            1
+        } else if self.socket.socket.has_stream_from(self.replica) {
+            ahead_on_stream(self.round_trip)
+        } else {
+            AHEAD_IN_DATAGRAMS
+        };
         for number in 0..ahead as u64 {
             let offset = self.next + number * self.piece;
             let waits = |at: &Instant| at.elapsed() < AGAIN;
@@ -221,9 +237,26 @@ impl StateReader {
     }
 }
 
+/// No more pieces than fill the link. The replica serves all requests that wait in one step, and its clients wait meanwhile.
+fn ahead_on_stream(round_trip: Duration) -> u128 {
+    let (least, most) = AHEAD_ON_STREAM;
+    (round_trip.as_nanos() / PIECE_TIME.as_nanos()).clamp(least, most)
+}
+
 impl Drop for StateReader {
     /// Frees the replica for the next reader. If this gets lost, it waits for a timeout.
     fn drop(&mut self) {
         self.ask(&self.wish_at(u64::MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_link_gets_more_pieces_at_once() {
+        let round_trips = [0, 2, 8, 100].map(Duration::from_millis);
+        assert_eq!(round_trips.map(ahead_on_stream), [4, 8, 32, 32]);
     }
 }

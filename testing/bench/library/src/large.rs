@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::processes::{Group, Side};
 
 const PAGE_BYTES: usize = 1024;
-const CLIENTS: u64 = 4;
-const TIMEOUT: Duration = Duration::from_secs(120);
+const CLIENTS: u64 = 16;
+/// The next checkpoint may be as many bytes of log away as the state has.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Measure the longest pauses with a large state.
 #[derive(FromArgs)]
@@ -38,20 +39,24 @@ pub(crate) struct Pages(imbl::OrdMap<u64, Arc<str>>);
 
 impl Application for Pages {
     const NAME: &str = "pages";
-    type Command = u64;
+    type Command = (u64, Arc<str>);
     type Output = ();
     type Query = ();
     type Answer = usize;
 
-    fn apply(&mut self, context: &Context, number: u64) {
+    fn apply(&mut self, _: &Context, (number, page): Self::Command) {
         note_step();
-        let page = format!("{:016x}", context.op.0).repeat(PAGE_BYTES / 16);
-        self.0.insert(number, page.into());
+        self.0.insert(number, page);
     }
 
     fn query(&self, (): ()) -> usize {
         self.0.len()
     }
+}
+
+fn write_page(number: u64) -> (u64, Arc<str>) {
+    let page = format!("{number:016x}").repeat(PAGE_BYTES / 16);
+    (number, page.into())
 }
 
 static LONGEST_STEP_NS: AtomicU64 = AtomicU64::new(0);
@@ -75,7 +80,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     let mut group = Group::start(Side::Large, &arguments.directory)?;
     let client = Client::<Pages>::connect(&group.config)?.with_deadline(TIMEOUT);
     for first in (0..pages).step_by(64) {
-        try_join_all((first..first + 64).map(|number| client.execute(number))).await?;
+        try_join_all((first..first + 64).map(|number| client.execute(write_page(number)))).await?;
     }
     let load = Load { client, pages };
     println!("| during | time | writes/s | longest step | p99.9 | slowest reply | view changes |");
@@ -136,7 +141,7 @@ impl Load {
             |config| anyhow::Ok(reports(config)?.iter().map(|it| it.view).max().unwrap_or(0));
         let config = group.config.clone();
         let first_view = view(&config)?;
-        self.client.execute(0).await?;
+        self.client.execute(write_page(0)).await?;
         longest_step(group)?;
         let started = Instant::now();
         let work = tokio::task::spawn_blocking(work);
@@ -145,7 +150,8 @@ impl Load {
             while !work.is_finished() {
                 count += CLIENTS;
                 let sent = Instant::now();
-                self.client.execute(count * 7919 % self.pages).await?;
+                let command = write_page(count * 7919 % self.pages);
+                self.client.execute(command).await?;
                 latencies.push(sent.elapsed());
             }
             anyhow::Ok(latencies)

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use argh::{FromArgValue, FromArgs};
 use electrode::{Accelerate, Builder, Config, Durability, Replica, StateMachine};
 use tempfile::TempDir;
+use tracing_subscriber::filter::LevelFilter;
 
 use crate::large::{self, Pages};
 use crate::ledger::Ledger;
@@ -50,6 +51,9 @@ pub(crate) fn serve(arguments: &Arguments) -> Result<()> {
         Side::Adaptive => run(arguments, ledger().adaptive_durability(true)),
         Side::Disk => run(arguments, ledger().durability(Durability::Disk)),
         Side::Large => {
+            // A warning explains a pause or a view change.
+            let warnings = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
+            warnings.with_writer(std::io::stderr).init();
             let replica = Replica::typed(Pages::default()).background_snapshots();
             run(arguments, replica.adaptive_durability(true))
         }

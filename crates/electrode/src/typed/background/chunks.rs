@@ -1,44 +1,61 @@
 //! The bytes of a large snapshot, which grow without being copied.
 
 use electrode_vr::pieces::{Piece, RunningDigest};
+use memmap2::MmapMut;
 use postcard::ser_flavors::Flavor;
 
 /// The length of each chunk but the last.
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 4 << 20;
+
+/// The encoder passes on its output when it has so many bytes.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Bytes, with their length and their digest.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Chunks {
     pub(super) digest: RunningDigest,
     /// Empty if only the digest was needed.
-    chunks: Vec<Vec<u8>>,
+    chunks: Vec<MmapMut>,
+}
+
+/// Zeroed memory that its owner returns to the system. An allocator such as mimalloc would leave that to whichever thread
+/// calls it next, and a gigabyte would stop the replica's thread for a tenth of a second.
+fn map(length: usize) -> MmapMut {
+    MmapMut::map_anon(length)
+        .unwrap_or_else(|error| panic!("no memory for {length} bytes of a snapshot: {error}"))
 }
 
 impl Chunks {
     pub(super) fn add(&mut self, mut bytes: &[u8]) {
-        self.digest.add(bytes);
         while !bytes.is_empty() {
-            match self
-                .chunks
-                .last_mut()
-                .filter(|last| last.len() < CHUNK_BYTES)
-            {
-                Some(last) => {
-                    let (fitting, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - last.len()));
-                    last.extend_from_slice(fitting);
-                    bytes = rest;
-                }
-                None => self.chunks.push(Vec::with_capacity(CHUNK_BYTES)),
+            let (index, at) = place(self.digest.length());
+            if index == self.chunks.len() {
+                self.chunks.push(map(CHUNK_BYTES));
             }
+            let (fitting, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - at));
+            self.chunks[index][at..][..fitting.len()].copy_from_slice(fitting);
+            self.digest.add(fitting);
+            bytes = rest;
         }
+    }
+
+    /// The bytes from `offset` on, chunk by chunk.
+    fn slices(&self, offset: u64) -> impl Iterator<Item = &[u8]> {
+        let (first, start) = place(offset.min(self.digest.length()));
+        let (last, end) = place(self.digest.length());
+        let chunks = self.chunks.iter().enumerate().skip(first);
+        chunks.map(move |(index, chunk)| {
+            let start = if index == first { start } else { 0 };
+            let end = if index == last { end } else { CHUNK_BYTES };
+            &chunk[start..end]
+        })
     }
 
     /// As [`crate::Pieces::piece`].
     pub(super) fn piece(&self, offset: u64, count: usize) -> Vec<u8> {
-        let first = usize::try_from(offset / CHUNK_BYTES as u64).unwrap_or(usize::MAX);
-        let mut piece = Piece::new(offset % CHUNK_BYTES as u64, count);
-        for chunk in self.chunks.iter().skip(first) {
-            piece.put(chunk);
+        let mut piece = Piece::new(0, count);
+        for slice in self.slices(offset) {
+            piece.put(slice);
             if piece.is_full() {
                 break;
             }
@@ -46,8 +63,29 @@ impl Chunks {
         piece.into_bytes()
     }
 
-    pub(super) fn concat(&self) -> Vec<u8> {
-        self.chunks.concat()
+    /// All bytes in one place.
+    pub(super) fn concat(&self) -> MmapMut {
+        let mut whole = map(self.slices(0).map(<[u8]>::len).sum());
+        let mut at = 0;
+        for slice in self.slices(0) {
+            whole[at..][..slice.len()].copy_from_slice(slice);
+            at += slice.len();
+        }
+        whole
+    }
+}
+
+/// The index of the chunk with this byte, and its offset there.
+fn place(offset: u64) -> (usize, usize) {
+    let chunk = CHUNK_BYTES as u64;
+    ((offset / chunk) as usize, (offset % chunk) as usize)
+}
+
+impl Clone for Chunks {
+    fn clone(&self) -> Chunks {
+        let mut clone = Chunks::default();
+        self.slices(0).for_each(|slice| clone.add(slice));
+        clone
     }
 }
 
@@ -89,7 +127,7 @@ impl<W: Fn() -> bool> Encoder<W> {
     }
 
     fn flush_if_full(&mut self) -> postcard::Result<()> {
-        if self.buffer.len() < CHUNK_BYTES {
+        if self.buffer.len() < BUFFER_BYTES {
             return Ok(());
         }
         self.flush()
@@ -112,5 +150,38 @@ impl<W: Fn() -> bool> Flavor for Encoder<W> {
     fn finalize(mut self) -> postcard::Result<Chunks> {
         self.flush()?;
         Ok(self.done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Pieces;
+
+    #[test]
+    fn chunks_have_the_pieces_and_the_digest_of_a_vector() {
+        for length in [
+            0,
+            1,
+            CHUNK_BYTES - 1,
+            CHUNK_BYTES,
+            CHUNK_BYTES + 1,
+            2 * CHUNK_BYTES,
+        ] {
+            let mut bytes = b"thirteen byte".repeat(length / 13 + 1);
+            bytes.truncate(length);
+            let mut added = Chunks::default();
+            bytes
+                .chunks(CHUNK_BYTES / 3 * 2)
+                .for_each(|part| added.add(part));
+            let chunks = added.clone();
+            assert!(chunks.concat()[..] == bytes);
+            assert_eq!(chunks.digest.digest(), Pieces::digest(&bytes));
+            for offset in [0, CHUNK_BYTES as u64 - 2, length as u64, u64::MAX] {
+                for count in [0, 2, 5, usize::MAX] {
+                    assert!(chunks.piece(offset, count) == bytes.piece(offset, count));
+                }
+            }
+        }
     }
 }

@@ -28,9 +28,6 @@ const OLD_AFTER: u64 = 5_000_000_000;
 /// the entries of a whole checkpoint would take many milliseconds.
 const DROPPED_IN_A_STEP: usize = 1024;
 
-/// For so many bytes of a deferred state the log has room for one entry. It grows that far while a peer fetches the state.
-const STATE_BYTES_PER_ENTRY: u64 = 1024;
-
 /// The bounds of the log on disk, which follow the group's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogBounds {
@@ -87,10 +84,9 @@ impl Replica<'_> {
         let deferred_length = state.deferred_length();
         self.retention.state_bytes = deferred_length.unwrap_or_else(|| state.length());
         self.retention.is_deferred = deferred_length.is_some();
-        if let Some(length) = deferred_length {
-            let entries = length / STATE_BYTES_PER_ENTRY;
-            self.log
-                .make_room(entries.min(self.config.limits.pinned_ops()));
+        if self.retention.is_deferred {
+            // The log grows that far while a peer fetches a large state.
+            self.log.make_room(self.config.limits.pinned_ops());
         }
     }
 
@@ -125,7 +121,12 @@ impl Replica<'_> {
     #[must_use]
     pub fn log_bounds(&self) -> LogBounds {
         let stored = self.machine.stored_settings();
-        stored.map_or_else(LogBounds::default, |stored| LogBounds {
+        // A deferred state may be large, and writes would wait for its checkpoints if the log had to stay short.
+        let without_settings = LogBounds {
+            is_long: self.retention.is_deferred,
+            ..LogBounds::default()
+        };
+        stored.map_or(without_settings, |stored| LogBounds {
             is_long: true,
             during_checkpoint: stored.memory_limit.map(|limit| limit / PINNED),
             takes_xxh3: self.disk_takes_xxh3(),
