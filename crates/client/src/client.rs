@@ -34,6 +34,9 @@ const RESOLVE_AFTER: u64 = 1_000_000_000;
 /// The result of a request, and its op's number if the reply has one.
 type Outcome = Result<(Vec<u8>, Option<OpNumber>), RequestError>;
 
+/// The callers that wait, by their requests' tokens. Those are consecutive numbers, so the hash needs no key.
+type Waiting = HashMap<u64, oneshot::Sender<Outcome>, foldhash::fast::FixedState>;
+
 /// The settings of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -155,7 +158,7 @@ struct State {
     resolve_at: Time,
     endpoint: Endpoint,
     tcp: Tcp,
-    waiting: HashMap<u64, oneshot::Sender<Outcome>>,
+    waiting: Waiting,
     next_token: u64,
     load: Load,
     /// The end of the timer's sleep; None: it sleeps until it is woken.
@@ -212,7 +215,7 @@ impl Client {
                 resolve_at: Time(0),
                 endpoint,
                 tcp,
-                waiting: HashMap::new(),
+                waiting: HashMap::default(),
                 next_token: 0,
                 load: Load::default(),
                 sleeps_until: None,
@@ -460,7 +463,7 @@ impl Results {
 
 /// Gives a replica's message to the session, and keeps its result for the caller.
 fn take(
-    (session, waiting): (&mut Session, &mut HashMap<u64, oneshot::Sender<Outcome>>),
+    (session, waiting): (&mut Session, &mut Waiting),
     results: &mut Results,
     key: Option<&ClientKey>,
     (now, from): (Time, ReplicaId),
@@ -492,25 +495,27 @@ fn peer_at(peers: &[Option<Peer>], address: SocketAddr) -> Option<(ReplicaId, &P
 
 /// Calls the session when it is due.
 async fn keep_time(shared: Arc<Shared>, told: Receiver<()>) {
+    let mut timer = smol::Timer::never();
+    let mut armed = None;
     loop {
+        // Under load the deadline recedes at each turn. An early timer costs less than setting it each time.
         let due = {
             let mut state = shared.state();
-            state.sleeps_until = state.deadline();
+            state.sleeps_until = Time::earliest(&[state.deadline(), armed]);
             state.sleeps_until
         };
+        if let Some(due) = due.filter(|due| Some(*due) != armed) {
+            timer.set_at(shared.started + Duration::from_nanos(due.0));
+        }
         let told = async {
             let _ = told.recv().await;
+            due
         };
-        match due {
-            Some(due) => {
-                let at = shared.started + Duration::from_nanos(due.0);
-                let slept = async {
-                    smol::Timer::at(at).await;
-                };
-                pin!(told).or(slept).await;
-            }
-            None => told.await,
-        }
+        let slept = async {
+            (&mut timer).await;
+            None
+        };
+        armed = pin!(told).or(slept).await;
         shared.on_time();
     }
 }
@@ -705,7 +710,9 @@ impl Shared {
     fn on_time(self: &Arc<Shared>) {
         let now = self.now();
         let mut state = self.state();
-        state.collect_refusals();
+        if state.session.deadline().is_some_and(|due| due <= now) {
+            state.collect_refusals();
+        }
         state.session.on_time(now);
         state.routes.switch_silent(now);
         self.follow_routes(&mut state);
