@@ -48,6 +48,7 @@ impl Plan {
         let mtu = dataplane::interface_mtu(&interface)?;
         let hook = match options.hook {
             options::Hook::Tc => IngressHook::Tc,
+            // XDP is no faster on veth or on a bridge, and attaching it may reset the link.
             options::Hook::Auto if best_effort => IngressHook::Tc,
             _ if mtu > ONE_PAGE_MTU && probe::has_xdp_frags() => IngressHook::XdpFrags,
             _ => IngressHook::Xdp,
