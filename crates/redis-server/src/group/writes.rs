@@ -21,7 +21,7 @@ use crate::request::{Outcome, Request, State};
 pub(crate) const GATHERED_BYTES: usize = 10_000;
 
 /// The same at the primary, for long values and for pipelines: such an op travels on a stream. Short ops on the
-/// fast path are no faster for them, and slower over a link with delay, since only eight can be in flight.
+/// fast path are no faster for them, and slower over a link with delay.
 pub(crate) const BULK_BYTES: usize = 256 << 10;
 
 /// On a link with this latency, in nanoseconds, ops may be twice as long, and exceed their lanes' windows.
