@@ -1,5 +1,5 @@
 # What every image contains: the command, the module, a kernel that takes the programs, drivers for common disks, and a
-# login by SSH key. docs/operating/images.md says how a machine gets its settings.
+# login by SSH key. docs/operating/nixos.md says how a machine gets its settings.
 self:
 {
   config,

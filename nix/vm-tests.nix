@@ -137,6 +137,7 @@ let
           (pkgs.python3.withPackages (python: [ python.redis ]))
         ];
         systemd.tmpfiles.rules = [
+          "L+ /run/packages/backups.md - - - - ${../docs/operating/backups.md}"
           "L+ /run/packages/production.md - - - - ${../docs/operating/production.md}"
           "L+ /run/packages/redis_writer.py - - - - ${../vm-tests/scenarios/redis_writer.py}"
         ];

@@ -1,4 +1,4 @@
-# `electrode archive` as a systemd service, on any machine that reaches the group (docs/operating/archive.md).
+# `electrode archive` as a systemd service, on any machine that reaches the group (docs/operating/backups.md).
 self:
 {
   config,

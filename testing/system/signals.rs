@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 /// The signals of the rows in which the replica's effect starts with these words.
 pub(crate) fn stated(effect: &str) -> Vec<i32> {
-    let page = include_str!("../../docs/operating/maintenance.md");
+    let page = include_str!("../../docs/reference/exit-codes.md");
     let section = page.split("\n## Signals\n").nth(1).unwrap();
     let section = section.split("\n## ").next().unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| "));

@@ -1,4 +1,4 @@
-# Follows docs/operating/images.md, with the page's own commands. Debian stands in for NixOS: it gets the
+# Follows "Machine images" in docs/operating/nixos.md, with its commands. Debian stands in for NixOS: it gets the
 # images' unit and their evaluated settings for cloud-init and sshd. replica0 is set up by the
 # hypervisor's credentials, the others by cloud-init.
 import re
@@ -9,7 +9,7 @@ PAGE_OPTIONS = "--durability adaptive --read-leases --require-client-key"
 OPTIONS = f"{PAGE_OPTIONS} --timeout-factor 10"
 GET = "electrode client --client-key-file /run/electrode/credentials/group-key --timeout 60 get greeting"
 start_all()
-page = replica0.succeed("cat /run/packages/images.md")
+page = replica0.succeed("cat /run/packages/nixos.md")
 assert PAGE_OPTIONS in page
 image = json.loads(replica0.succeed("cat /run/packages/image.json"))
 CONFIG = f"--config {image['configFile']}"

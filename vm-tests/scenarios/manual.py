@@ -11,8 +11,8 @@ debian: dict = {}
 
 
 def printed(with_text: str) -> str:
-    """The production page's one block of commands with this text. The command is installed already."""
-    page = client.succeed("cat /run/packages/production.md")
+    """The one block of production.md and backups.md with this text. The command is installed already."""
+    page = client.succeed("cat /run/packages/production.md /run/packages/backups.md")
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
     return "bash -c " + shlex.quote(block.replace("dpkg --install electrode_*.deb", "")) + " 2>&1"
 
@@ -208,7 +208,7 @@ def wait_archived(key: str) -> None:
 
 
 def restore() -> None:
-    """Follows "While replicas are stopped" in nixos.md, with the commands of "Restore" in production.md."""
+    """Follows "While replicas are stopped" in nixos.md, with the commands of "Restore" in backups.md."""
     wait_archived("last")
     replica2.succeed(printed("--output latest.backup"), timeout=120)
     backup = replica2.succeed("tar -cz latest.backup | base64 -w 0")

@@ -1,10 +1,10 @@
-# Follows "With systemd" in docs/operating/production.md, and upgrading.md, with the pages' own commands.
+# Follows "With systemd" in docs/operating/production.md, backups.md and maintenance.md, with their own commands.
 import re
 import shlex
 
 start_all()
 replicas = [replica0, replica1, replica2]
-page = archive.succeed("cat /run/packages/production.md /run/packages/upgrading.md")
+page = archive.succeed("cat /run/packages/production.md /run/packages/backups.md /run/packages/maintenance.md")
 # The machines get their addresses in the order of their names.
 ADDRESSES = {"archive": 1, "replica0": 2, "replica1": 3, "replica2": 4}
 

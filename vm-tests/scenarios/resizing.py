@@ -42,8 +42,8 @@ def wait_shards(shards: int) -> None:
 
 
 def restore() -> None:
-    """Runs the production page's commands for a replica's machine."""
-    page = machine.succeed("cat /run/packages/production.md")
+    """Runs the manual's commands of a restore for a replica's machine."""
+    page = machine.succeed("cat /run/packages/backups.md")
     blocks = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
     (block,) = [block for block in blocks if "--replace" in block]
     machine.succeed("systemctl stop electrode", f"SOURCE=latest.backup bash -c {shlex.quote(block)} 2>&1", timeout=60)

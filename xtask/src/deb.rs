@@ -46,6 +46,11 @@ const FILES: &[(&str, &str, u32)] = &[
     ),
     ("usr/share/doc/electrode/README.md", "README.md", 0o644),
     (
+        "usr/share/doc/electrode/operating/backups.md",
+        "docs/operating/backups.md",
+        0o644,
+    ),
+    (
         "usr/share/doc/electrode/operating/install.md",
         "docs/operating/install.md",
         0o644,

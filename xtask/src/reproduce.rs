@@ -41,7 +41,7 @@ pub(crate) fn run() -> Result<()> {
     }
 }
 
-/// Copies the commit into a folder and builds it there as docs/operating/install.md describes.
+/// Copies the commit into a folder and builds it there as docs/reference/compatibility.md describes.
 fn build(folder: &Path) -> Result<PathBuf> {
     let tree = folder.join("tree");
     export("HEAD", &tree)?;

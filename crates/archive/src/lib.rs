@@ -1,4 +1,4 @@
-//! The checkpoints and the committed log of a running group, as files in a directory (docs/operating/archive.md).
+//! The checkpoints and the committed log of a running group, as files in a directory (docs/operating/backups.md).
 //!
 //! This crate is internal to Electrode: its API may change with every release.
 

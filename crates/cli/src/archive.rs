@@ -1,5 +1,5 @@
 //! `electrode archive`: checkpoints and the committed log of a running group, as files in a directory
-//! (docs/operating/archive.md).
+//! (docs/operating/backups.md).
 
 use std::cell::Cell;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! `electrode backup`: the state of a running group in a file (docs/operating/maintenance.md, "Backups").
+//! `electrode backup`: the state of a running group in a file (docs/operating/backups.md).
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! `electrode restore`: the state in a backup file, or at a moment of an archive, for a new group or as a
-//! file (docs/operating/maintenance.md, "Backups"; docs/operating/archive.md).
+//! file (docs/operating/backups.md).
 
 mod cluster;
 mod replace;

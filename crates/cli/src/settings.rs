@@ -1,4 +1,4 @@
-//! `electrode config`: shows and changes the store's settings (docs/operating/settings.md).
+//! `electrode config`: shows and changes the store's settings (docs/reference/settings.md).
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `electrode users`: shows and changes the users of the Redis port (docs/operating/settings.md).
+//! `electrode users`: shows and changes the users of the Redis port (docs/reference/settings.md).
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Reads the state of a running group from one of its replicas, for a backup (docs/operating/maintenance.md).
+//! Reads the state of a running group from one of its replicas, for a backup (docs/operating/backups.md).
 //!
 //! The replica takes a checkpoint and keeps it while it is being read. It takes the group's key, if
 //! the group has one.

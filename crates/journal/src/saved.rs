@@ -1,5 +1,5 @@
 //! A saved state: the checkpoint of a running group in a file of its own, with which another group
-//! can begin (docs/operating/maintenance.md, "Backups").
+//! can begin (docs/operating/backups.md).
 //!
 //! ```text
 //! record 0        Saved: what it is a state of, and the front of a checkpoint

@@ -1,4 +1,4 @@
-//! Chooses the address that a replica binds (docs/operating/networking.md, "Names and addresses").
+//! Chooses the address that a replica binds (docs/reference/network.md, "Names and addresses").
 //!
 //! A machine's own name often gives addresses that no other machine reaches: loopback from its hosts
 //! file, or the address of a bridge for containers.

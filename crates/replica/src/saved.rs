@@ -1,5 +1,5 @@
 //! Saved states: saves that of a running group, and gives it to replicas of a new one
-//! (docs/operating/maintenance.md, "Backups").
+//! (docs/operating/backups.md).
 
 mod snapshot_reader;
 

@@ -18,7 +18,7 @@ pub const SETTINGS: u32 = 3;
 pub const CHAINS: u32 = 4;
 
 /// Release 0.5.0: the store skips the commands of a user who has changed since they were checked. See also "From 0.4.0" in
-/// docs/operating/upgrading.md.
+/// docs/reference/compatibility.md.
 pub const FINGERPRINTS: u32 = 5;
 
 /// Release 0.6.0: the log carries the replicas' measurements of their memory, and the memory limit follows those. RESTORE

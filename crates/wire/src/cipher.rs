@@ -1,4 +1,4 @@
-//! Encrypts messages (docs/operating/security.md, "The construction").
+//! Encrypts messages (docs/internals/security.md, "The construction").
 //!
 //! An encrypted message keeps its header, with [`FLAG_ENCRYPTED`]. A trailer follows the ciphertext:
 //!

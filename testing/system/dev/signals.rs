@@ -1,4 +1,4 @@
-//! Signals to `electrode dev` and its children (docs/operating/maintenance.md).
+//! Signals to `electrode dev` and its children (docs/reference/exit-codes.md).
 
 use super::*;
 use crate::signals::{Orphans, name, send, stated, with_default_actions};

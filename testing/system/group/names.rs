@@ -1,4 +1,4 @@
-//! A machine's own name gives an address that no other machine reaches (docs/operating/networking.md,
+//! A machine's own name gives an address that no other machine reaches (docs/reference/network.md,
 //! "Names and addresses").
 
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Signals to replicas in memory mode (docs/operating/maintenance.md).
+//! Signals to replicas in memory mode (docs/reference/exit-codes.md).
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;

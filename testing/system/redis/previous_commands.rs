@@ -66,10 +66,10 @@ const READERS: [&str; 4] = [
 fn upgrade_notes() -> String {
     let page = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/operating/upgrading.md"
+        "/../../docs/operating/maintenance.md"
     );
     let page = fs::read_to_string(page).unwrap();
-    page.split("\n## From ").nth(1).unwrap().to_owned()
+    page.split("\n### From ").nth(1).unwrap().to_owned()
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn each_one_works_with_an_upgraded_group_or_is_in_the_upgrade_notes() {
         assert!(
             output.status.success()
                 || upgrade_notes().contains(&format!("electrode {}`", words[0])),
-            "{line} fails, and upgrading.md doesn't name it: {output:?}"
+            "{line} fails, and maintenance.md doesn't name it: {output:?}"
         );
     }
 

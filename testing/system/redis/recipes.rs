@@ -81,7 +81,7 @@ fn undo_a_flushall() {
     assert!(!ours.call::<bool>("exists c"));
     archive.wait(&group);
     let _shell = follow_on(
-        "archive.md",
+        "backups.md",
         &group,
         "Undo a FLUSHALL",
         &[("ARCHIVE", &archive.path())],
@@ -104,10 +104,7 @@ fn restore_a_production_group() {
     ours.call::<()>("set a later");
     (0..3).for_each(|replica| group.kill(replica));
 
-    let (blocks, scratch) = (
-        manual::blocks("production.md", "Restore"),
-        group.lab.scratch(),
-    );
+    let (blocks, scratch) = (manual::blocks("backups.md", "Restore"), group.lab.scratch());
     let run = |commands: &str| {
         // The test stops and starts the processes itself.
         let commands = commands.replace("systemctl ", ": ");

@@ -1,4 +1,4 @@
-//! Settings and users are replicated state (docs/operating/settings.md).
+//! Settings and users are replicated state (docs/reference/settings.md).
 
 use std::fs;
 use std::path::{Path, PathBuf};

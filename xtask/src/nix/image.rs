@@ -86,7 +86,7 @@ pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
 /// The error in a case of [`WRONG`] shows that the script has passed the credential on.
 fn every_credential_has_a_case() -> Result<()> {
     let read = |name| fs::read_to_string(root().join("docs/operating").join(name));
-    let (install, images) = (read("install.md")?, read("images.md")?);
+    let (install, images) = (read("install.md")?, read("nixos.md")?);
     let (_, table) = install
         .split_once("| credential | flag |")
         .context("install.md: the credentials")?;
@@ -95,7 +95,7 @@ fn every_credential_has_a_case() -> Result<()> {
     for name in secrets.clone() {
         ensure!(
             images.contains(&format!("`electrode.{name}`")),
-            "images.md lacks electrode.{name}"
+            "nixos.md lacks electrode.{name}"
         );
     }
     let named = images

@@ -151,7 +151,7 @@ pub(crate) fn write_debian(
         let name = path.rsplit('/').next().unwrap_or(path);
         archive.copy(&format!("packages/{name}"), &root().join("nix").join(path))?;
     }
-    for name in ["images.md", "production.md", "upgrading.md"] {
+    for name in ["backups.md", "maintenance.md", "nixos.md", "production.md"] {
         let page = root().join("docs/operating").join(name);
         archive.copy(&format!("packages/{name}"), &page)?;
     }

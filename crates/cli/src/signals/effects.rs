@@ -1,4 +1,4 @@
-//! What each signal does to `electrode replica` and `electrode dev` (docs/operating/maintenance.md,
+//! What each signal does to `electrode replica` and `electrode dev` (docs/reference/exit-codes.md,
 //! "Signals").
 //!
 //! There are no handlers. `main` blocks the signals first, every thread and child inherits that, and

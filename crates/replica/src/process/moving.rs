@@ -1,5 +1,5 @@
 //! A replica that comes back at another address: the others take nothing from there until their group
-//! lists it (docs/operating/networking.md, "Names and addresses").
+//! lists it (docs/reference/network.md, "Names and addresses").
 //!
 //! A thread asks the group for that, as an operator would. It tries every second, until the group
 //! lists the address. The request leaves from that address, so it succeeds only if the group reaches it.

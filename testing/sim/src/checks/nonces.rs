@@ -10,7 +10,7 @@ use super::{Checks, Rule, Verdict};
 
 const RULE: Rule = Rule {
     name: "every message with a body is encrypted, with a key and nonce of its own",
-    source: "docs/operating/security.md \"The construction\"",
+    source: "docs/internals/security.md \"The construction\"",
 };
 
 /// The tag of the message that each salt and number have encrypted.

@@ -230,7 +230,7 @@ fn this_release_and_the_previous_one_go_on_without_a_voter() {
             let (present, absent) = lose_majority(group, disks, 3);
             go_on_without(group, &absent, "may be lost");
             if absent == [OLD] {
-                // If it has executed lost ops, it saves them and asks for an empty directory, as upgrading.md says.
+                // If it has executed lost ops, it saves them and asks for an empty directory, as compatibility.md says.
                 group.resume(OLD);
                 group.poll("the old replica's return", || {
                     let has_saved = group.logged(OLD, "saved the outvoted state") > 0;

@@ -1,4 +1,4 @@
-//! Tools that read the committed log, for an archive (docs/operating/archive.md). Any replica gives it.
+//! Tools that read the committed log, for an archive (docs/operating/backups.md). Any replica gives it.
 //!
 //! A reader tells every replica how far its copy is durable. They keep the log from there as they do for
 //! a peer: within `Limits::pinned_ops` and its bytes. No op waits for a reader.
