@@ -547,7 +547,7 @@ impl Checks {
                 offset,
                 ref bytes,
                 ..
-            }) => {
+            }) if !bytes.is_empty() => {
                 let digests = (log_digest, digest);
                 let verdict = self.checkpoints.sent(op, digests, (offset, bytes), node);
                 self.require(checkpoints::RULE, verdict);

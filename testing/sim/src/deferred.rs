@@ -1,11 +1,29 @@
 //! A snapshot that behaves as if another thread encoded and decoded it, like those of the library's
 //! `background_snapshots`. It is ready after it has been asked a few times.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use electrode_vr::pieces::Needed;
-use electrode_vr::{Digest, Pieces, RestoreError};
+use electrode_vr::{Digest, Pieces, RestoreError, StoredCheckpoint};
+
+thread_local! {
+    /// Whether a checker reads a snapshot. That must not make it ready for its replica.
+    static IS_CHECKING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The checkpoint as a file would have it: a deferred one becomes its bytes and their digest.
+pub(crate) fn as_written(mut checkpoint: StoredCheckpoint) -> StoredCheckpoint {
+    IS_CHECKING.set(true);
+    if let Some(digest) = checkpoint.content.deferred_digest() {
+        let bytes = checkpoint.content.read(0, usize::MAX);
+        checkpoint.content = Arc::new(bytes.expect("it is in memory"));
+        checkpoint.digest = digest;
+    }
+    IS_CHECKING.set(false);
+    checkpoint
+}
 
 /// A snapshot that may be deferred. Clones share its progress.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +47,7 @@ impl Work {
     }
 
     fn poll(&self) -> bool {
-        self.polls.fetch_add(1, Relaxed) >= self.needed
+        IS_CHECKING.get() || self.polls.fetch_add(1, Relaxed) >= self.needed
     }
 }
 
@@ -54,7 +72,9 @@ impl<P: Pieces> Deferred<P> {
 
     /// The content, for a caller that waits for the encoding. A disk's thread may do that, and it polls first.
     fn encoded(&self) -> &P {
-        if let Some(work) = &self.encoding {
+        if let Some(work) = &self.encoding
+            && !IS_CHECKING.get()
+        {
             let polls = work.polls.fetch_max(work.needed, Relaxed);
             assert!(
                 polls > 0,

@@ -214,7 +214,7 @@ impl Ledger {
 
     /// The polls that the work on its next snapshot takes, if that is deferred.
     fn polls(&self) -> Option<u64> {
-        self.defers.then_some(self.executed % 4)
+        self.defers.then_some(self.executed % 6)
     }
 
     fn state(&self) -> State {

@@ -66,7 +66,10 @@ struct Options {
     /// run an archiver, and check each replica's health against the truth
     #[argh(switch)]
     observe: bool,
-    /// add no feature; without this switch, --durability or one of the three above, each seed chooses its features
+    /// let snapshots take time to encode, as the library's background snapshots do
+    #[argh(switch)]
+    defer_snapshots: bool,
+    /// add no feature; without this switch, --durability or one of the four above, each seed chooses its features
     #[argh(switch)]
     plain: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
@@ -156,8 +159,11 @@ fn durability(text: &str) -> Result<Durability, String> {
 /// The plan of a seed with these options.
 fn plan_of(options: &Options, seed: u64) -> Plan {
     let plan = Plan::of(seed, options.requests, options.accelerate).on(options.engine);
-    let names_features =
-        options.plain || options.encrypt || options.read_everywhere || options.observe;
+    let names_features = options.plain
+        || options.encrypt
+        || options.read_everywhere
+        || options.observe
+        || options.defer_snapshots;
     if !names_features && options.durability == Durability::Seeded {
         return plan.with_seeded_features();
     }
@@ -172,6 +178,11 @@ fn plan_of(options: &Options, seed: u64) -> Plan {
     };
     let plan = if options.observe {
         plan.observed()
+    } else {
+        plan
+    };
+    let plan = if options.defer_snapshots {
+        plan.deferring_snapshots()
     } else {
         plan
     };
@@ -336,6 +347,11 @@ fn reproduce(options: &Options, seed: u64) -> String {
         ""
     };
     let observe = if options.observe { " --observe" } else { "" };
+    let defer = if options.defer_snapshots {
+        " --defer-snapshots"
+    } else {
+        ""
+    };
     let plain = if options.plain { " --plain" } else { "" };
     let engine = match options.engine {
         Engine::Interpreter => "",
@@ -343,7 +359,7 @@ fn reproduce(options: &Options, seed: u64) -> String {
         Engine::Rbpf => " --engine rbpf",
     };
     format!(
-        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{observe}{plain}{engine} --trace",
+        "cargo xtask sim --seed {seed} --requests {}{who}{durability}{encrypt}{reads}{observe}{defer}{plain}{engine} --trace",
         options.requests
     )
 }

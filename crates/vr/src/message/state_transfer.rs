@@ -71,3 +71,24 @@ pub struct CheckpointChunk {
     /// The chunk.
     pub bytes: Vec<u8>,
 }
+
+impl CheckpointChunk {
+    /// The reply of a source that is still encoding its checkpoint. Releases before 0.6.0 ignore it.
+    pub(crate) fn pending(view: View, nonce: Nonce) -> CheckpointChunk {
+        CheckpointChunk {
+            view,
+            nonce,
+            op: OpNumber(0),
+            log_digest: Digest(0),
+            digest: Digest(0),
+            total: 0,
+            offset: 0,
+            bytes: Vec::new(),
+        }
+    }
+
+    /// Whether it is such a reply.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.total == 0 && self.bytes.is_empty()
+    }
+}

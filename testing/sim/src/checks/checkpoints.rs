@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use electrode_vr::{Digest, OpNumber, StoredCheckpoint};
 
 use super::{Rule, Verdict};
+use crate::deferred::as_written;
 
 pub(super) const RULE: Rule = Rule {
     name: "checkpoints of the same op are equal",
@@ -25,6 +26,7 @@ fn read(checkpoint: &StoredCheckpoint, offset: u64, count: usize) -> Vec<u8> {
 impl Checkpoints {
     /// A replica has this checkpoint.
     pub(super) fn check(&mut self, checkpoint: StoredCheckpoint, node: usize) -> Verdict {
+        let checkpoint = as_written(checkpoint);
         let op = checkpoint.op;
         let known = self.0.entry(op).or_insert_with(|| checkpoint.clone());
         let all = |of| read(of, 0, usize::MAX);
@@ -41,7 +43,9 @@ impl Checkpoints {
     /// A replica writes this checkpoint.
     pub(super) fn written(&self, checkpoint: &StoredCheckpoint, node: usize) -> Verdict {
         match self.0.get(&checkpoint.op) {
-            Some(known) if known != checkpoint => Err(differs(checkpoint.op, node, "writes")),
+            Some(known) if *known != as_written(checkpoint.clone()) => {
+                Err(differs(checkpoint.op, node, "writes"))
+            }
             _ => Ok(()),
         }
     }

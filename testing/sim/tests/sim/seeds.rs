@@ -163,6 +163,13 @@ fn groups_with_the_features_that_their_seeds_choose_survive_their_faults() {
 }
 
 #[test]
+fn groups_whose_snapshots_are_deferred_recover_and_repair_their_replicas() {
+    let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded).deferring_snapshots();
+    let reports = all_hold(plan, "--defer-snapshots ", cases(100));
+    assert!(reports.iter().all(|report| all_ended(report, 500)));
+}
+
+#[test]
 fn a_thousand_groups_survive_their_faults_and_work_again() {
     survive_all_kinds_of_faults(seeds());
 }

@@ -176,10 +176,7 @@ impl Replica<'_> {
             return;
         };
         repair.attempts += 1;
-        // The source of a deferred state is silent until it has encoded that.
-        let stride = self.integrity.comparison.deferred.stride();
-        let most = u64::from(ATTEMPTS).saturating_mul(stride);
-        if u64::from(repair.attempts) >= most || !self.membership.members().is_other(repair.from) {
+        if repair.attempts >= ATTEMPTS || !self.membership.members().is_other(repair.from) {
             return self.integrity.repairs.abandon();
         }
         self.ask_for_repair();
@@ -187,9 +184,16 @@ impl Replica<'_> {
 
     pub(in crate::replica) fn on_repair_chunk(&mut self, from: ReplicaId, chunk: CheckpointChunk) {
         let repair = self.integrity.repairs.current.as_mut();
-        let Some(repair) = repair.filter(|it| it.from == from && it.op <= chunk.op) else {
+        let Some(repair) = repair.filter(|it| it.from == from) else {
             return self.ignore_repair_chunk();
         };
+        if chunk.is_pending() {
+            repair.attempts = 0;
+            return;
+        }
+        if chunk.op < repair.op {
+            return self.ignore_repair_chunk();
+        }
         if repair.fetched.is_none() || repair.op < chunk.op {
             repair.op = chunk.op;
             repair.fetched = Some(Partial::begin(&chunk, empty_content(&self.machine)));

@@ -219,9 +219,10 @@ impl Replica<'_> {
             commit.0 - log.base().0 <= ops && log.bytes() - uncommitted <= bytes
         };
         loop {
-            let behind = self.furthest_behind();
-            let end = behind.map_or(needed, |(_, op)| op.min(needed));
-            let repair = self.integrity.needs_log_after();
+            // Giving up on a fetch frees nothing if it needs only ops that stay anyway.
+            let behind = self.furthest_behind().filter(|(_, op)| *op < needed);
+            let end = behind.map_or(needed, |(_, op)| op);
+            let repair = self.integrity.needs_log_after().filter(|op| *op < needed);
             let end = repair.map_or(end, |op| op.min(end));
             let is_wanted = |replica: &Self| {
                 let base = replica.log.base();

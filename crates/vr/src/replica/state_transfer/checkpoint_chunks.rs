@@ -55,9 +55,14 @@ impl Replica<'_> {
         let is_useful = (self.lowest_useful_checkpoint().0..OpNumber::LIMIT).contains(&chunk.op.0)
             && !chunk.bytes.is_empty();
         let transfer = self.fetcher.awaiting(from, chunk.view, chunk.nonce);
-        let Some(transfer) = transfer.filter(|_| is_useful) else {
+        let Some(transfer) = transfer.filter(|_| is_useful || chunk.is_pending()) else {
             return self.ignore_checkpoint_chunk();
         };
+        if chunk.is_pending() {
+            transfer.attempts = 0;
+            self.fetcher.retry.on_reply(self.now, &self.config.timing);
+            return self.postpone_giving_up();
+        }
         // A source never goes back to an earlier checkpoint.
         let is_late = transfer
             .known_checkpoint()

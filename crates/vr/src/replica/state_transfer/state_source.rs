@@ -355,7 +355,8 @@ impl Replica<'_> {
             if let Some(shown) = &mut self.peers[to.index()].shown {
                 shown.advanced = self.now;
             }
-            return;
+            // The peer would take silence for a dead source, and turn to another one that has to encode too.
+            return self.out.send(to, CheckpointChunk::pending(view, nonce));
         }
         self.peers[to.index()].follower.fetches_checkpoint(self.now);
         let total = checkpoint.length();
