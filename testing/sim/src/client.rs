@@ -94,7 +94,7 @@ pub(crate) struct Client {
     replicas: Vec<SocketAddr>,
     paths: Paths,
     /// The replica that it takes for the primary.
-    guess: usize,
+    pub(crate) guess: usize,
     /// The highest view in an answer: older ones come from replicas that were left behind.
     view: View,
     /// Whether unused sessions expire in this run. Then this client now and then naps for longer

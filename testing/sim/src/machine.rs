@@ -14,6 +14,7 @@
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use electrode_store::Kv;
@@ -83,8 +84,8 @@ pub(crate) struct Ledger {
     flaw: u64,
     /// The flaw that it gets with its next op; 0: none.
     next_flaw: Cell<u64>,
-    /// Whether its snapshots behave as if another thread encoded them.
-    defers: bool,
+    /// The polls that the work on a snapshot takes, if that is deferred.
+    polls: Option<Range<u64>>,
     /// How often its state was replaced.
     pub(crate) restores: u64,
     /// The executions that the checks haven't seen yet.
@@ -208,13 +209,14 @@ impl Ledger {
     }
 
     /// The same with deferred snapshots, or without.
-    pub(crate) fn deferring(self, defers: bool) -> Ledger {
-        Ledger { defers, ..self }
+    pub(crate) fn deferring(self, polls: Option<Range<u64>>) -> Ledger {
+        Ledger { polls, ..self }
     }
 
     /// The polls that the work on its next snapshot takes, if that is deferred.
     fn polls(&self) -> Option<u64> {
-        self.defers.then_some(self.executed % 6)
+        let Range { start, end } = self.polls.as_ref()?;
+        Some(start + self.executed % (end - start))
     }
 
     fn state(&self) -> State {

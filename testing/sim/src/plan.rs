@@ -1,5 +1,6 @@
 //! A run's plan: everything that a seed decides before the run begins.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use electrode_fastpath::programs::{Programs, Requests};
@@ -191,8 +192,8 @@ pub struct Plan {
     pub(crate) checks_moves: bool,
     /// An archiver follows the group.
     pub(crate) archives: bool,
-    /// Snapshots behave as if another thread encoded and decoded them.
-    pub(crate) defers_snapshots: bool,
+    /// Snapshots behave as if another thread encoded and decoded them, which takes so many polls.
+    pub(crate) snapshot_polls: Option<Range<u64>>,
     /// The highest level of operations that this replica knows.
     pub(crate) level: u32,
     /// Nanoseconds: the longest pause between two wishes of an operator who changes the group's
@@ -380,7 +381,7 @@ impl Plan {
             divergence: false,
             checks_moves: false,
             archives: false,
-            defers_snapshots: false,
+            snapshot_polls: None,
             level: 0,
             changes: changes(seed, replicas, only_loss),
         };
@@ -533,7 +534,7 @@ impl Plan {
     #[must_use]
     pub fn deferring_snapshots(self) -> Plan {
         Plan {
-            defers_snapshots: true,
+            snapshot_polls: Some(0..6),
             ..self
         }
     }

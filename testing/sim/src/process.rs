@@ -254,7 +254,7 @@ impl Process {
             machine: Ledger::at_level(plan.level)
                 .with_guest(plan.guest.clone(), index)
                 .with_store(store)
-                .deferring(plan.defers_snapshots)
+                .deferring(plan.snapshot_polls.clone())
                 .wrapped(),
             door,
             busy_poll: false,

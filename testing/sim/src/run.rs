@@ -47,7 +47,8 @@ pub use absent_voters::run_absent_voters;
 pub use founders::run_founders;
 pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{
-    run_recovery_under_load, run_slow_install, run_stalled_streams, run_stopped_primary,
+    run_recovery_under_load, run_slow_encoding, run_slow_install, run_stalled_streams,
+    run_stopped_primary,
 };
 pub use loss_window::run_loss_window;
 pub use narrow::{Narrow, run_narrow_links};

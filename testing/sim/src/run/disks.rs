@@ -102,7 +102,10 @@ fn answers(world: &mut World, rule: Rule, most: u64) -> Result<(), Violation> {
     let before = ended(world);
     world.run_until(world.now + FIRST_ANSWER);
     checked(world)?;
-    let asked = world.clients.iter().any(|client| !client.finished());
+    // A simulated client leaves a silent replica only by chance, so it may not have found the primary yet.
+    let leader = world.leader();
+    let mut waiting = world.clients.iter().filter(|client| !client.finished());
+    let asked = waiting.any(|client| leader.is_none_or(|leader| client.guess == leader));
     // In larger groups the disk of the first successor may hang, too.
     if asked && world.plan.replicas == 3 && ended(world) == before {
         let (ms, state) = (FIRST_ANSWER / MS, world.describe());

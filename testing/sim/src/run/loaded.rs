@@ -60,7 +60,7 @@ fn has_caught_up(world: &World) -> bool {
 /// # Errors
 /// It doesn't come back, or another rule was broken.
 pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
-    recover(seed, 0, programs)
+    recover(plan(seed), 0, programs)
 }
 
 /// The same with a backup that is silent for one to four seconds whenever it has got a state.
@@ -68,12 +68,23 @@ pub fn run_recovery_under_load(seed: u64, programs: &Rc<Programs>) -> Result<Rep
 /// # Errors
 /// It doesn't come back, or another rule was broken.
 pub fn run_slow_install(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
-    recover(seed, (1 + seed % 4) * 1000 * MS, programs)
+    recover(plan(seed), (1 + seed % 4) * 1000 * MS, programs)
+}
+
+/// The same with snapshots whose encoding takes longer than clients need to fill the log. In odd seeds a backup is asked too.
+///
+/// # Errors
+/// It doesn't come back, or another rule was broken.
+pub fn run_slow_encoding(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
+    let mut plan = plan(seed);
+    let polls = 1000 * MS / plan.timing.retry;
+    plan.snapshot_polls = Some(polls..polls + 1);
+    plan.limits.from_primary = if seed % 2 == 1 { 0 } else { u64::MAX };
+    recover(plan, 0, programs)
 }
 
 /// The backup takes `install` nanoseconds for each state.
-fn recover(seed: u64, install: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
-    let mut plan = plan(seed);
+fn recover(mut plan: Plan, install: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     (plan.large, plan.keys, plan.think) = (3000, 60, 4 * MS);
     plan.limits = Limits {
         checkpoint_ops: 2,
@@ -85,7 +96,8 @@ fn recover(seed: u64, install: u64, programs: &Rc<Programs>) -> Result<Report, F
     guarded_by(&plan, programs, false, &mut None, |world| {
         begin(world, 500 * MS)?;
         world.crash(2, Some(MS));
-        let attempts = if install > 0 { 4 } else { 1 };
+        let is_slow = install > 0 || plan.snapshot_polls.is_some();
+        let attempts = if is_slow { 4 } else { 1 };
         let (end, mut installed) = (world.now + attempts * (RECOVERED_IN + install), 0);
         while !has_caught_up(world) && world.now < end {
             world.run_until(world.now + 20 * MS);

@@ -410,6 +410,14 @@ fn under_load_a_backup_recovers_although_it_takes_long_to_install_a_state() {
 }
 
 #[test]
+fn under_load_a_backup_recovers_although_it_takes_long_to_encode_a_state() {
+    let programs = programs();
+    for seed in 0..2 {
+        electrode_sim::run_slow_encoding(seed, &programs).unwrap();
+    }
+}
+
+#[test]
 fn narrow_links_slow_writers_or_one_backup_and_depose_nobody() {
     let programs = programs();
     let cases = electrode_sim::Narrow::CASES.into_iter();

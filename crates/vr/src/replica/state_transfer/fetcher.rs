@@ -13,7 +13,7 @@ const SECOND: u64 = 1_000_000_000;
 const LOG_PERIOD: u64 = 5 * SECOND;
 
 /// A replica that needs another checkpoint within this time didn't catch up by the last one.
-const AGAIN_WITHIN: u64 = 600 * SECOND;
+pub(super) const AGAIN_WITHIN: u64 = 600 * SECOND;
 
 /// How often the wait doubles at most before a useless fetch is repeated.
 const MAX_DOUBLINGS: u32 = 6;

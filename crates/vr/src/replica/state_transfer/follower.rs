@@ -8,6 +8,7 @@ use crate::ids::{OpNumber, ReplicaId, Time};
 use crate::replica::Replica;
 use crate::replica::log::wire_bytes;
 use crate::replica::replica_set::ReplicaSet;
+use crate::replica::state_transfer::fetcher::AGAIN_WITHIN;
 use crate::rules::{Rule, kept};
 
 /// For so many nanoseconds after a request for a checkpoint, silence means that the rest comes from another replica.
@@ -33,6 +34,8 @@ pub(in crate::replica) struct Follower {
     was_in_step: bool,
     /// How often writes have stopped waiting for it since it last had every committed op.
     doublings: u8,
+    /// Until this time its next fetch counts as a repetition of one that the writers have outrun.
+    outrun_until: Time,
 }
 
 impl Follower {
@@ -70,6 +73,16 @@ impl Follower {
         if kept(Rule::SilentPeerGetsMoreTime) {
             self.doublings = MOST_DOUBLINGS.min(self.doublings + 1);
         }
+    }
+
+    /// The log that it needed has passed its bound.
+    pub(super) fn is_outrun(&mut self, now: Time) {
+        self.outrun_until = now.plus(AGAIN_WITHIN);
+    }
+
+    /// Whether that has happened lately.
+    pub(super) fn was_outrun(&self, now: Time) -> bool {
+        now < self.outrun_until
     }
 
     /// For how long it may be silent during a transfer, given the time for a first attempt.

@@ -26,6 +26,9 @@ pub(super) const MOST_INSTALL_NS: u64 = 40;
 /// A peer has caught up when it lacks less than this part of the bound. No debt is larger either.
 const NEAR: i64 = 64;
 
+/// While a checkpoint is encoded, each request for it releases this part of what is left of the first quarter.
+const WHILE_ENCODING: i64 = 256;
+
 /// The peer that writes wait for.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(in crate::replica) struct Pace {
@@ -144,25 +147,45 @@ impl Replica<'_> {
                 },
                 earned(offset) - earned(pace.offset),
             ),
-            None if self.peers[peer.index()].follower.is_too_slow() => {}
             None => {
-                let backlog = self.cost_of(op, self.log.op());
-                let pace = Pace {
-                    peer,
-                    op,
-                    offset,
-                    total,
-                    has_checkpoint: false,
-                    transfer: (self.now, self.now),
-                    advanced: self.now,
-                    budget: half / 2 + earned(offset) - backlog,
-                    backlog,
-                    has_slowed: false,
-                    reads_at: self.now,
-                };
-                self.credit_pace(pace, 0);
+                if let Some(mut pace) = self.new_pace(peer, op) {
+                    (pace.offset, pace.total) = (offset, total);
+                    pace.budget = half / 2 + earned(offset) - pace.backlog;
+                    self.credit_pace(pace, 0);
+                }
             }
         }
+    }
+
+    /// A peer waits for the encoding of the checkpoint at `op`. Nobody knows how long that takes, so writes get less and less.
+    pub(super) fn pace_encoding(&mut self, peer: ReplicaId, op: OpNumber) {
+        let known = self.live_pace().copied();
+        if !self.is_in_office() || known.is_some_and(|known| known.peer != peer) {
+            return;
+        }
+        let known = known.filter(|known| known.op == op);
+        if let Some(pace) = known.or_else(|| self.new_pace(peer, op)) {
+            let left = self.log_bound() / 4 - pace.backlog - pace.budget;
+            self.credit_pace(pace, left.max(0) / WHILE_ENCODING);
+        }
+    }
+
+    /// A pace without any budget. `None`: writes don't wait for this peer.
+    fn new_pace(&self, peer: ReplicaId, op: OpNumber) -> Option<Pace> {
+        let is_too_slow = self.peers[peer.index()].follower.is_too_slow();
+        (!is_too_slow).then(|| Pace {
+            peer,
+            op,
+            offset: 0,
+            total: 0,
+            has_checkpoint: false,
+            transfer: (self.now, self.now),
+            advanced: self.now,
+            budget: 0,
+            backlog: self.cost_of(op, self.log.op()),
+            has_slowed: false,
+            reads_at: self.now,
+        })
     }
 
     /// A peer has the log up to `op`. `asks`: it wants more of it, so it hasn't just acknowledged it.

@@ -48,7 +48,7 @@ pub(in crate::replica) struct Retention {
     /// The bytes of the state at the last checkpoint or digest.
     pub(in crate::replica) state_bytes: u64,
     /// Whether another thread encodes that state.
-    is_deferred: bool,
+    pub(super) is_deferred: bool,
     pub(super) readers: LogReaders,
 }
 

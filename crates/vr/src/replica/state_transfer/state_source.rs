@@ -205,6 +205,9 @@ impl Replica<'_> {
     /// Nothing is kept for this peer any more.
     pub(in crate::replica) fn give_up_on(&mut self, peer: ReplicaId) {
         self.peers[peer.index()].shown = None;
+        if self.retention.is_deferred {
+            self.peers[peer.index()].follower.is_outrun(self.now);
+        }
         if self.paced_peer().is_some_and(|(paced, _)| paced == peer) {
             self.primary.pace = None;
         }
@@ -342,6 +345,11 @@ impl Replica<'_> {
             // The peer turns to another replica. A new primary has no other, so it is served.
             return self.ignore_get_state();
         }
+        let was_outrun = self.peers[to.index()].follower.was_outrun(self.now);
+        if was_outrun && self.status == Status::Normal && !self.is_primary() {
+            // The peer turns to the primary, which can slow the writers.
+            return self.ignore_get_state();
+        }
         let Some((checkpoint, offset)) = self.checkpoint_to_show(wanted) else {
             return self.ignore_get_state();
         };
@@ -354,6 +362,9 @@ impl Replica<'_> {
             // The peer repeats its request. That counts as progress, so the checkpoint and the log after it stay.
             if let Some(shown) = &mut self.peers[to.index()].shown {
                 shown.advanced = self.now;
+            }
+            if was_outrun {
+                self.pace_encoding(to, checkpoint.op);
             }
             // The peer would take silence for a dead source, and turn to another one that has to encode too.
             return self.out.send(to, CheckpointChunk::pending(view, nonce));
