@@ -66,12 +66,15 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     // The primary serves until its grants have ended, on a clock that may be slow.
     let granted = u64::from(plan.backup_leases) * plan.timing.longest_grant() * 9 / 8;
     let patience = HANDED_OVER_IN + HOPS * plan.delay + written + again + granted;
+    let epoch = |world: &World| world.process(leader).map(|it| it.core().epoch().number);
+    let first_epoch = epoch(world);
     world.hand_over(leader);
     while world.now < begun + patience && world.leader() == Some(leader) {
         world.run_until(world.now + MS);
         checked(world)?;
     }
-    if world.leader() == Some(leader) {
+    // A change of the members may overtake the hand-over, and keep the primary.
+    if world.leader() == Some(leader) && epoch(world) == first_epoch {
         let text = format!("not within {} ms: {}", patience / MS, world.describe());
         return Err(broken(HANDS_OVER, text));
     }
