@@ -216,10 +216,10 @@ impl Card {
         waits.map(|cpu| state.held_until[cpu].max(state.now)).min()
     }
 
-    /// Whether a program stands still in the middle of its work.
+    /// Whether a CPU stands still. Its packets wait even if user space has let its program end.
     pub(crate) fn is_held(&self) -> bool {
         let state = self.0.borrow();
-        (0..CPUS).any(|cpu| state.busy[cpu] && state.held_until[cpu] > state.now)
+        state.held_until.iter().any(|until| *until > state.now)
     }
 
     /// Lets held CPUs go on: time passes for user space, which waits for a program.
