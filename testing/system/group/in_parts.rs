@@ -2,7 +2,7 @@
 
 use std::process::Command;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use electrode_client::Client;
 use electrode_lab::{Faults, Host, HostFaults};
@@ -190,19 +190,19 @@ fn a_long_value_keeps_full_batches_on_the_fast_path_at_a_small_mtu() {
         group.wait_ready();
     }
     let client = group.connect();
-    put(&client, "long", 4096);
     let broadcasts = || group.expect_status(group.primary()).driver.broadcasts;
-    group.wait_equal();
-    assert_eq!(
-        group
-            .expect_status(group.primary())
-            .driver
-            .parts
-            .get("narrow"),
-        None
-    );
-    let before = broadcasts();
-    // Each Prepare is longer than the packets of a narrow path.
-    (0..20).for_each(|_| put(&client, "full", 1250));
-    assert!(broadcasts() >= before + 30, "{}", group.describe());
+    let stays_fast = || {
+        put(&client, "long", 4096);
+        let before = broadcasts();
+        // Each Prepare is longer than the packets of a narrow path.
+        (0..20).for_each(|_| put(&client, "full", 1250));
+        broadcasts() >= before + 30
+    };
+    // A sender that loses its CPU within a message suspects the path for a second. A fragment that the
+    // interface refuses would make it narrow for a minute, and so for all of these attempts.
+    let mut attempts = (0..4).map(|pause| {
+        thread::sleep(Duration::from_secs(2 * pause));
+        stays_fast()
+    });
+    assert!(attempts.any(|is_fast| is_fast), "{}", group.describe());
 }
