@@ -99,9 +99,12 @@ pub(crate) struct Options {
     /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
-    /// for `production` only this variant: plain, tls, five or slow-disks (repeatable); for `memory`: applications
+    /// for `production` only this variant: plain, tls, five or slow-disks (repeatable); for `memory`: applications; for `spec`: production
     #[argh(option)]
     variant: Vec<String>,
+    /// production: start no groups in memory mode or without the fast path
+    #[argh(switch)]
+    only_peer: bool,
     /// spec: the folder test-suites of the PyPI package redis-benchmarks-specification
     #[argh(option)]
     suites: Option<PathBuf>,

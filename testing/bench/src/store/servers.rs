@@ -17,6 +17,8 @@ use tempfile::TempDir;
 
 use super::connections::{Connections, Steps};
 use super::moving::Running;
+use super::production::Variant;
+use super::production::side::{Files, PASSWORD, Side};
 use crate::Options;
 use crate::measured::{Measured, until_started};
 use crate::network::{Link, Network};
@@ -52,7 +54,11 @@ pub(super) enum Setup {
     OursOnDisk,
     OursAdaptive,
     OursEncrypted,
+    /// As in docs/operating/production.md. Clients log in.
+    OursInProduction,
     Peer,
+    /// With an AOF that is synced every second.
+    PeerWithLog,
     PeerOnDisk,
     /// Replication is encrypted, and clients aren't.
     PeerWithTls,
@@ -70,6 +76,8 @@ pub(super) enum Work {
     /// MULTI, INCR and EXEC.
     Transaction,
     TransactionAndWait,
+    /// MULTI, SET of a key that the store didn't have before the round, and EXEC.
+    Creation,
     /// No work but the connection's: no server can answer anything faster.
     Ping,
 }
@@ -81,6 +89,7 @@ impl Work {
             Work::Get => "GET",
             Work::Eval | Work::EvalAndWait => "EVAL",
             Work::Transaction | Work::TransactionAndWait => "MULTI, INCR, EXEC",
+            Work::Creation => "MULTI, SET of a new key, EXEC",
             Work::Ping => "PING",
         }
     }
@@ -104,7 +113,17 @@ impl Work {
     }
 
     /// Pipelines with keys at random.
-    pub(super) fn steps(self, pipeline: usize, (keys, bytes): (usize, usize)) -> Steps {
+    pub(super) fn steps(self, pipeline: usize, sizes: (usize, usize)) -> Steps {
+        self.steps_of(0, pipeline, sizes)
+    }
+
+    /// The same for one of several rounds.
+    pub(super) fn steps_of(
+        self,
+        round: usize,
+        pipeline: usize,
+        (keys, bytes): (usize, usize),
+    ) -> Steps {
         let (value, mut random) = ("v".repeat(bytes), SplitMix64(1));
         let mut next = || match (self, key(random.next() as usize % keys, keys)) {
             (Work::Set | Work::SetAndWait, key) => command(&["SET", &key, &value]),
@@ -118,6 +137,12 @@ impl Work {
                 command(&["EXEC"]),
             ]
             .concat(),
+            (Work::Creation, key) => [
+                command(&["MULTI"]),
+                command(&["SET", &format!("{key}:{round}"), &value]),
+                command(&["EXEC"]),
+            ]
+            .concat(),
             (Work::Ping, _) => command(&["PING"]),
         };
         let answer = match self {
@@ -127,6 +152,7 @@ impl Work {
             Work::Transaction | Work::TransactionAndWait => {
                 format!("+OK\r\n+QUEUED\r\n*1\r\n:{}\r\n", "?".repeat(COUNTER.len()))
             }
+            Work::Creation => "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n".to_owned(),
             Work::Ping => "+PONG\r\n".to_owned(),
         };
         let (wait, waited) = match self {
@@ -213,6 +239,8 @@ pub(super) struct Servers {
     /// The servers' hosts, by index.
     hosts: Vec<Host>,
     processes: Box<dyn Any>,
+    /// The file of users, if clients have to log in.
+    users: Option<Files>,
 }
 
 impl Servers {
@@ -230,7 +258,12 @@ impl Servers {
     }
 
     pub(super) fn ours_on(link: Link, options: &Options, setup: Setup) -> Result<Servers> {
-        Servers::ours_in(Network::new(link)?, options, setup)
+        if setup != Setup::OursInProduction {
+            return Servers::ours_in(Network::new(link)?, options, setup);
+        }
+        let files = Files::make(Variant::Plain)?;
+        let measured = Side::group(options, &files, link, ("auto", None))?;
+        Servers::of_group(measured, setup, Some(files))
     }
 
     pub(super) fn ours_in(network: Network, options: &Options, setup: Setup) -> Result<Servers> {
@@ -247,6 +280,10 @@ impl Servers {
         let resp = ["--resp", &format!("0.0.0.0:{PORT}")];
         let launch = options.launch(programs)?.with(&resp).with(flags);
         let measured = Measured::within(network, &launch, setup == Setup::OursEncrypted)?;
+        Servers::of_group(measured, setup, None)
+    }
+
+    fn of_group(measured: Measured, setup: Setup, users: Option<Files>) -> Result<Servers> {
         let hosts = measured.group.hosts.iter();
         // A veth device drops what exceeds its 256 packets. Thousands of connections then retry at the
         // same moments, and some would give up.
@@ -262,6 +299,7 @@ impl Servers {
             client: measured.network.client_of(primary),
             hosts: measured.group.hosts.clone(),
             processes: Box::new(measured),
+            users,
         })
     }
 
@@ -282,6 +320,7 @@ impl Servers {
         let peers = Peers::start(program, (link, PORT), &|index, hosts, memory| {
             let (directory, log) = match setup {
                 Setup::PeerOnDisk => (&disk, "--appendonly yes --appendfsync always"),
+                Setup::PeerWithLog => (&disk, "--appendonly yes --appendfsync everysec"),
                 _ => (memory, ""),
             };
             let directory = directory.path().join(index.to_string());
@@ -305,6 +344,7 @@ impl Servers {
             client: peers.client.clone(),
             hosts: peers.hosts.clone(),
             processes: Box::new((peers, disk)),
+            users: None,
         }))
     }
 
@@ -348,6 +388,7 @@ impl Servers {
             client: self.client.clone(),
             hosts: vec![self.client.clone()],
             processes: Box::new((Running(command.spawn()?), directory)),
+            users: None,
         };
         until_started("the source", || source.ask(0, "PING").map(drop))?;
         Ok(source)
@@ -360,12 +401,7 @@ impl Servers {
 
     /// The same with this value.
     pub(super) fn filled_with(self, keys: usize, value: &str) -> Result<Servers> {
-        let connect = || {
-            anyhow::Ok(
-                self.client
-                    .in_namespace(|| TcpStream::connect(self.addresses[0]))??,
-            )
-        };
+        let connect = || self.open_primary();
         let exchange = |stream: &mut TcpStream, commands: String, due: &str| {
             stream.write_all(commands.as_bytes())?;
             let mut came = vec![0; due.len()];
@@ -398,7 +434,19 @@ impl Servers {
     fn open(&self, address: SocketAddr) -> Result<BufReader<TcpStream>> {
         let stream = self.client.in_namespace(|| TcpStream::connect(address))??;
         stream.set_nodelay(true)?;
-        Ok(BufReader::new(stream))
+        let mut stream = BufReader::new(stream);
+        if let Some(login) = self.login() {
+            let (auth, mut reply) = (login.replace(':', " "), String::new());
+            write!(stream.get_mut(), "AUTH {auth}\r\n")?;
+            stream.read_line(&mut reply)?;
+            ensure!(reply == "+OK\r\n", "the reply to AUTH is {reply:?}");
+        }
+        Ok(stream)
+    }
+
+    /// The user and the password with a colon between them, if clients have to log in.
+    pub(super) fn login(&self) -> Option<String> {
+        self.users.as_ref().map(|_| format!("app:{PASSWORD}"))
     }
 
     /// The index of a server's host and replica.
@@ -430,7 +478,8 @@ impl Servers {
 
     /// The same by the crate `redis`.
     pub(super) fn redis_connection(&self) -> Result<redis::Connection> {
-        let client = redis::Client::open(format!("redis://{}", self.addresses[0]))?;
+        let login = self.login().map(|it| it + "@").unwrap_or_default();
+        let client = redis::Client::open(format!("redis://{login}{}", self.addresses[0]))?;
         Ok(self.client.in_namespace(|| client.get_connection())??)
     }
 

@@ -78,6 +78,7 @@ fn run_memtier(servers: &Servers, arguments: &[String], time: Duration) -> Resul
     let [json, log] = ["json", "log"].map(|name| directory.path().join(name));
     let (mut command, output) = (servers.on_client(MEMTIER), File::create(&log)?);
     command.args(arguments).arg("--json-out-file").arg(&json);
+    command.args(servers.login().map(|it| format!("--authenticate={it}")));
     command.stdout(output.try_clone()?).stderr(output);
     let mut process = Running(command.spawn()?);
     wait_for(time, || Ok(process.0.try_wait()?.is_some()))?;
@@ -105,7 +106,7 @@ fn total(json: &str) -> Option<f64> {
 impl Side {
     fn load(servers: Servers, suite: &Suite, keys: u64) -> Result<Side> {
         let servers = servers.filled(0)?;
-        if servers.setup == Setup::Peer {
+        if servers.measured().is_err() {
             run_commands(&servers, suite.peer_commands()?)?;
         }
         let (primary, empty) = (servers.process_ids()?[0], servers.resident_bytes()?[0]);
@@ -147,11 +148,29 @@ fn most_keys(options: &Options) -> u64 {
     options.keys.map_or(250_000, Into::into)
 }
 
+/// Our set-up, the peer's, and their description.
+fn setups(options: &Options) -> Result<(Setup, Setup, &'static str)> {
+    match &options.variant[..] {
+        [] => Ok((
+            Setup::OursAsShipped,
+            Setup::Peer,
+            "in memory mode with read leases",
+        )),
+        [name] if name == "production" => Ok((
+            Setup::OursInProduction,
+            Setup::PeerWithLog,
+            "with the flags of production.md, and the peer with `appendfsync everysec`",
+        )),
+        other => bail!("--variant {}: spec has only `production`", other.join(", ")),
+    }
+}
+
 fn measure_suite(options: &Options, name: &str, suite: &Suite) -> Result<Row> {
     let time = options.seconds(2);
     let arguments = suite.run(most_keys(options), time)?;
-    let ours = Servers::ours_on(Link::Veth, options, Setup::OursAsShipped)?;
-    let peer = Servers::peer_on(Link::Veth, Setup::Peer)?.with_context(peer_version)?;
+    let (ours, peer, _) = setups(options)?;
+    let ours = Servers::ours_on(Link::Veth, options, ours)?;
+    let peer = Servers::peer_on(Link::Veth, peer)?.with_context(peer_version)?;
     let mut peer = Side::load(peer, suite, most_keys(options)).context("the peer")?;
     let mut ours = Side::load(ours, suite, most_keys(options)).context("Electrode")?;
     for _ in 0..options.rounds(3) {
@@ -219,7 +238,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     let directory = options.suites.as_deref().context(
         "give --suites the folder test-suites of the PyPI package redis-benchmarks-specification",
     )?;
-    let files = chosen(options, directory)?;
+    let (files, (.., set_up)) = (chosen(options, directory)?, setups(options)?);
     let version = Command::new(MEMTIER).arg("--version").output();
     version.with_context(|| format!("this needs {MEMTIER} in PATH"))?;
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
@@ -239,7 +258,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     let means = start.chain([0, 1, 2].map(mean).map(ratio_cell)).collect();
     Ok(Table {
         setting: format!(
-            "At most {} keys, and one thread of {MEMTIER}; over veth, in memory mode with read leases; medians of {} rounds of {} s, in \
+            "At most {} keys, and one thread of {MEMTIER}; over veth, {set_up}; medians of {} rounds of {} s, in \
              turn. The peer is {}, with two replicas and without WAIT.",
             most_keys(options),
             options.rounds(3),

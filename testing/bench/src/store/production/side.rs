@@ -29,7 +29,7 @@ const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../docs/operating/production.md"
 );
-const PASSWORD: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const PASSWORD: &str = "0123456789abcdef0123456789abcdef";
 const LIMIT_MIB: &str = "4096";
 
 const CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench \
@@ -44,7 +44,7 @@ int fdatasync(int file) { usleep(2000); return syscall(SYS_fdatasync, file); }
 END";
 
 /// What all sides of a variant share.
-pub(super) struct Files {
+pub(crate) struct Files {
     variant: Variant,
     directory: TempDir,
     /// The page's flags.
@@ -52,7 +52,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn make(variant: Variant) -> Result<Files> {
+    pub(in crate::store) fn make(variant: Variant) -> Result<Files> {
         let (page, directory) = (fs::read_to_string(PAGE).context(PAGE)?, TempDir::new()?);
         let quoted_after = |start| {
             let found = page
@@ -123,7 +123,7 @@ impl Files {
     }
 }
 
-pub(super) struct Side {
+pub(crate) struct Side {
     primary: SocketAddr,
     client: Host,
     tls: Option<Arc<ClientConfig>>,
@@ -146,7 +146,7 @@ fn exchange(stream: &mut Stream, commands: &str, due: &str) -> Result<()> {
 
 impl Side {
     /// A group with these programs, and perhaps another durability than the page's.
-    pub(super) fn group(
+    pub(crate) fn group(
         options: &Options,
         files: &Files,
         link: Link,
@@ -288,7 +288,10 @@ impl Side {
 
     /// The peer's writes wait for a majority.
     pub(super) fn adapt(&self, work: Work, steps: &Steps) -> Steps {
-        let Some(replicas) = self.peers.filter(|_| work == Work::Set) else {
+        let Some(replicas) = self
+            .peers
+            .filter(|_| matches!(work, Work::Set | Work::Creation))
+        else {
             return steps.clone();
         };
         let wait = command(&["WAIT", &(replicas / 2).to_string(), "0"]);
