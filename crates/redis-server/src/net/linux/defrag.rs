@@ -11,6 +11,12 @@ const PERIOD: u64 = 100_000_000;
 const SLICE: u64 = 400_000;
 const STEP_BYTES: usize = 64 << 10;
 
+/// The same while the replica has other work, unless the memory is needed. A slice delays every client.
+const BUSY_SLICE: u64 = SLICE / 8;
+
+/// With more polls than these between two slices, the replica has clients.
+const IDLE_POLLS: u32 = 8;
+
 /// The time between two slices, and the same while the process is near its memory limit.
 const PAUSE: u64 = 9 * SLICE;
 const URGENT_PAUSE: u64 = SLICE / 2;
@@ -83,6 +89,11 @@ pub struct Defragmenter {
     /// While a pass is under way.
     next_slice: Option<Time>,
     is_urgent: bool,
+    /// Whether the store has shrunk before this pass, or is near its limit.
+    is_needed: bool,
+    /// The polls since the last slice, and the store's last change then.
+    polls: u32,
+    change: u64,
     /// When the last pass began, and when the rest after it ends.
     begun: Time,
     rests_until: Time,
@@ -100,11 +111,13 @@ impl Defragmenter {
         if now >= self.next_check {
             self.check(machine, now);
         }
+        self.polls = self.polls.saturating_add(1);
         if self.next_slice.is_none_or(|next| now < next) {
             return;
         }
+        let slice = self.begin_slice(machine.store().changes());
         // A snapshot would keep the old allocations.
-        while !machine.store().has_clones() && clock() < now.plus(SLICE) {
+        while !machine.store().has_clones() && clock() < now.plus(slice) {
             if machine.defragment(STEP_BYTES) {
                 let rest = (now.0.saturating_sub(self.begun.0) * REST.0).clamp(REST.1, REST.2);
                 (self.next_slice, self.rests_until) = (None, now.plus(rest));
@@ -113,6 +126,16 @@ impl Defragmenter {
         }
         let hurries = self.is_urgent && !machine.store().has_clones();
         self.next_slice = Some(clock().plus(if hurries { URGENT_PAUSE } else { PAUSE }));
+    }
+
+    /// Takes the store's last change, and returns the length of the slice.
+    fn begin_slice(&mut self, change: u64) -> u64 {
+        let has_changed = std::mem::replace(&mut self.change, change) != change;
+        let is_busy = std::mem::take(&mut self.polls) > IDLE_POLLS || has_changed;
+        match is_busy && !self.is_needed {
+            true => BUSY_SLICE,
+            false => SLICE,
+        }
     }
 
     fn check(&mut self, machine: &Machine, now: Time) {
@@ -136,7 +159,12 @@ impl Defragmenter {
         if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, part) {
             (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
             self.lull.count_pass();
+            self.is_needed = has_shrunk;
         }
+        self.is_needed |= has_shrunk
+            || store
+                .most_footprint()
+                .is_some_and(|most| sizes.resident > most);
     }
 
     /// Checks need none, since heartbeats wake a replica.
@@ -158,6 +186,18 @@ pub fn resident_bytes() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slice_is_short_beside_reads_or_writes_unless_the_memory_is_needed() {
+        let mut defragmenter = Defragmenter::default();
+        assert_eq!(defragmenter.begin_slice(0), SLICE);
+        assert_eq!(defragmenter.begin_slice(1), BUSY_SLICE);
+        defragmenter.polls = IDLE_POLLS + 1;
+        assert_eq!(defragmenter.begin_slice(1), BUSY_SLICE);
+        assert_eq!(defragmenter.begin_slice(1), SLICE);
+        defragmenter.is_needed = true;
+        assert_eq!(defragmenter.begin_slice(2), SLICE);
+    }
 
     #[test]
     fn only_a_few_passes_after_many_writes_need_no_rest() {
