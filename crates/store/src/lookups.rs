@@ -30,9 +30,18 @@ impl Lookups {
         }
     }
 
-    /// Counts the keys of a command that has just given this reply.
-    pub(crate) fn count_command(&mut self, space: &Keyspace, words: &[&[u8]], reply: &[u8]) {
-        if let [name, key] = words
+    /// Counts the keys of a command that has just given this reply. `found`: all its arguments are keys, and so many exist.
+    pub(crate) fn count_command(
+        &mut self,
+        space: &Keyspace,
+        words: &[&[u8]],
+        reply: &[u8],
+        found: Option<usize>,
+    ) {
+        if let Some(found) = found.filter(|_| self.missed_keys.is_none()) {
+            self.hits += found as u64;
+            self.misses += (words.len() - 1 - found) as u64;
+        } else if let [name, key] = words
             && name.eq_ignore_ascii_case(b"get")
         {
             // The reply of the most frequent read saves a second search.

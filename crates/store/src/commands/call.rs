@@ -129,6 +129,8 @@ pub(crate) struct Call<'a> {
     pub(crate) read_at_elapsed: u64,
     /// For OBJECT FREQ, the counter of its key. Only a read outside the log has one.
     pub(crate) frequency: Option<u8>,
+    /// How many of its keys exist, if the command has counted them. That saves the statistics a second search.
+    pub(crate) found: Option<usize>,
     /// Whether its caller can take a long string from the store by itself.
     pub(crate) shares_strings: bool,
     /// By how many bytes a long string may grow. It is known only for a command that may grow the store.
@@ -159,6 +161,7 @@ impl<'a> Call<'a> {
             read_at: 0,
             read_at_elapsed: 0,
             frequency: None,
+            found: None,
             shares_strings: false,
             spare: u64::MAX,
             quota: None,

@@ -49,8 +49,9 @@ fn del(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn exists(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    let keys = &call.words[1..];
-    call.count(keys.iter().filter(|key| space.entry(key).is_some()).count())
+    let found = space.for_each_entry(&call.words[1..], |_| Ok(()))?;
+    call.found = Some(found);
+    call.count(found)
 }
 
 fn type_of(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -1,6 +1,6 @@
 //! Lists.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use super::numbers::span;
 use super::{Call, Done, Failure, family};
@@ -176,30 +176,26 @@ fn search(
     from: End,
     most: usize,
 ) -> Done<Vec<usize>> {
-    let (elements, len) = (list.elements(), list.len());
     let pays_ahead = call.level() < level::BATCHES;
     if pays_ahead {
-        call.spend_tree(elements, 2)?;
+        call.spend_tree(list.elements(), 2)?;
     }
-    let (mut forward, mut found) = (elements.iter(), Vec::new());
-    let mut backward = elements.iter_back(len);
-    for nth in 0..len {
-        let (at, element) = match from {
-            End::Left => (nth, forward.next()),
-            End::Right => (len - 1 - nth, backward.next()),
-        };
-        let element = element.expect("it is within the list");
-        if !pays_ahead {
-            call.spend(2)?;
-            call.spend_bytes(2 * element.len())?;
+    let mut found = Vec::new();
+    let ended = list.search(wanted, (from, usize::MAX), |at, length, is_equal| {
+        if !pays_ahead
+            && let Err(failure) = call.spend(2).and_then(|()| call.spend_bytes(2 * length))
+        {
+            return ControlFlow::Break(Err(failure));
         }
-        if *element == *wanted {
+        if is_equal {
             found.push(at);
             if found.len() == most {
-                break;
+                return ControlFlow::Break(Ok(()));
             }
         }
-    }
+        ControlFlow::Continue(())
+    });
+    ended.break_value().transpose()?;
     if from == End::Right {
         found.reverse();
     }
@@ -241,6 +237,9 @@ fn lrem(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.count(found.len())
 }
 
+/// Removing so many elements takes about as long as copying one. With more, LTRIM copies the rest, and another thread frees the list.
+const REMOVED_PER_COPY: usize = 16;
+
 fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (start, end) = (call.number(2)?, call.number(3)?);
     let Some(list) = space.read::<List>(call.words[1])? else {
@@ -256,9 +255,16 @@ fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let bytes = |positions: Range<usize>| list.elements().bytes_between(positions);
     let kept_bytes = bytes(kept.clone());
     let removed_bytes = bytes(0..len) - kept_bytes;
-    let pops = removed <= kept.len();
-    call.spend_bytes(if pops { removed_bytes } else { kept_bytes })?;
-    if pops {
+    let keeps_most = removed <= kept.len();
+    call.spend_bytes(if keeps_most {
+        removed_bytes
+    } else {
+        kept_bytes
+    })?;
+    if keeps_most
+        || removed <= REMOVED_PER_COPY * kept.len()
+            && removed_bytes <= REMOVED_PER_COPY * kept_bytes
+    {
         space.change(call.words[1], |list: &mut List| list.keep(kept))?;
     } else {
         let part = Value::List(list.part(kept));
@@ -313,16 +319,19 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
         Some(0) => usize::MAX,
         Some(count) => count,
     };
-    let skipped = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let (mut forward, mut backward) = (list.elements().iter(), list.elements().iter_back(len));
-    let found: Vec<_> = (0..looked)
-        .filter_map(|nth| match rank > 0 {
-            true => (*forward.next()? == *call.words[2]).then_some(nth),
-            false => (*backward.next()? == *call.words[2]).then(|| len - 1 - nth),
-        })
-        .skip(skipped)
-        .take(wanted)
-        .collect();
+    let mut skipped = rank.unsigned_abs() - 1;
+    let (from, mut found) = (if rank > 0 { End::Left } else { End::Right }, Vec::new());
+    _ = list.search(call.words[2], (from, looked), |at, _, is_equal| {
+        match is_equal {
+            true if skipped > 0 => skipped -= 1,
+            true => found.push(at),
+            false => {}
+        }
+        match found.len() == wanted {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    });
     if count.is_none() {
         return match found.first() {
             Some(at) => call.count(*at),

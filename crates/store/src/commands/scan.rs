@@ -8,7 +8,7 @@ use super::sets::as_numbers;
 use super::{Call, Done, Failure, family, glob};
 use crate::answer::{Answer, format_double};
 use crate::data::element::Element;
-use crate::data::keyspace::{Entry, Keyspace};
+use crate::data::keyspace::{Entry, EntryRow, Keyspace};
 use crate::data::tree::Row;
 use crate::data::value::{Hash, Rows, Set, Sorted, hash_of};
 use crate::kv::MAX_RESULT_BYTES;
@@ -146,7 +146,7 @@ impl<'a> Options<'a> {
     ) -> Done<(u64, Vec<V>)> {
         let count = usize::MAX;
         // With one hash for all, no page ends among them.
-        Options { count, ..*self }.page_by(|_| 0, call, rows, |row| (name(row), 0))
+        Options { count, ..*self }.page_by(call, rows, (|_| 0, |row| name(row).len()), &name)
     }
 
     /// Looks at the next elements, and returns those that match and where to go on. `name_and_rest`
@@ -157,39 +157,43 @@ impl<'a> Options<'a> {
         rows: impl Iterator<Item = V>,
         name_and_rest: impl Fn(V) -> (N, usize),
     ) -> Done<(u64, Vec<V>)> {
-        self.page_by(hash_of, call, rows, name_and_rest)
+        let name = |row| name_and_rest(row).0;
+        let bytes = |row| {
+            let (name, rest) = name_and_rest(row);
+            name.as_ref().len() + rest
+        };
+        self.page_by(call, rows, (|row| hash_of(name(row).as_ref()), bytes), name)
     }
 
-    /// The same for elements that are sorted by another hash.
-    fn page_by<V: Copy, N: AsRef<[u8]> + Copy>(
+    /// The same from an element's hash, its bytes in the answer, and its name. Only a pattern needs the name.
+    fn page_by<V: Copy, N: AsRef<[u8]>>(
         &self,
-        hash: impl Fn(&[u8]) -> u64,
         call: &mut Call<'_>,
         rows: impl Iterator<Item = V>,
-        name_and_rest: impl Fn(V) -> (N, usize),
+        (hash, bytes): (impl Fn(V) -> u64, impl Fn(V) -> usize),
+        name: impl Fn(V) -> N,
     ) -> Done<(u64, Vec<V>)> {
-        let cursor_of = |name: N| hash(name.as_ref()) >> LEFT_OUT;
+        let cursor_of = |row| hash(row) >> LEFT_OUT;
         let mut found = Vec::with_capacity(self.count.min(FEW));
         let (mut room, mut last) = (MAX_RESULT_BYTES / 2, None);
         for (looked, row) in rows.enumerate() {
-            let (name, rest) = name_and_rest(row);
             // Elements that the cursor can't tell apart stay together.
             if looked >= self.count || room == 0 {
-                let cursor = cursor_of(name);
+                let cursor = cursor_of(row);
                 if last.map(cursor_of) != Some(cursor) {
                     return Ok((cursor, found));
                 }
             }
-            last = Some(name);
-            let name = name.as_ref();
+            last = Some(row);
             call.spend(1)?;
             if let Some(pattern) = self.pattern {
-                call.spend(glob::steps(pattern, name))?;
-                if !glob::matches(pattern, name) {
+                let name = name(row);
+                call.spend(glob::steps(pattern, name.as_ref()))?;
+                if !glob::matches(pattern, name.as_ref()) {
                     continue;
                 }
             }
-            room = room.saturating_sub(name.len() + rest);
+            room = room.saturating_sub(bytes(row));
             found.push(row);
         }
         Ok((0, found))
@@ -205,19 +209,25 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
     // One more gives the cursor.
-    let entries = (space.names()).entries_from(options.start(), options.count + 1);
-    let is_wanted = |entry: &Entry<'_>| {
+    let rows = (space.names()).rows_from(options.start(), options.count + 1);
+    let (cursor, mut rows) = options.page_by(
+        call,
+        rows,
+        (|(hash, _)| hash, |(_, raw)| EntryRow::key(raw).len()),
+        |(_, raw)| EntryRow::key(raw).whole(),
+    )?;
+    let has_deadlines = space.has_deadlines();
+    let is_wanted = |entry: Entry<'_>| {
         let kind = entry.value.type_name().as_bytes();
         (options.kind).is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))
             && !entry.has_expired(space.clocks())
-            && !space.hides(space.selected(), entry.key)
     };
-    let names = entries.map(|entry| (entry.key.whole(), is_wanted(&entry)));
-    let hash = |name: &[u8]| space.names().order_of(name);
-    let (cursor, mut names) = options.page_by(hash, call, names, |(name, _)| (name, 0))?;
-    names.retain(|(_, is_wanted)| *is_wanted);
-    begin(call, cursor, names.len())?;
-    names.iter().try_for_each(|(name, _)| call.bulk(name))
+    rows.retain(|(_, raw)| {
+        (options.kind.is_none() && !has_deadlines || is_wanted(EntryRow::read(*raw)))
+            && !space.hides(space.selected(), EntryRow::key(*raw))
+    });
+    begin(call, cursor, rows.len())?;
+    (rows.iter()).try_for_each(|(_, raw)| call.bulk(&EntryRow::key(*raw).whole()))
 }
 
 fn hscan(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -72,10 +72,11 @@ fn get(space: &Keyspace, call: &mut Call<'_>) -> Done {
 fn mget(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let keys = &call.words[1..];
     call.items(Answer::Array, keys.len())?;
-    for key in keys {
-        // A key of another type counts as missing.
-        call.text_or_null(space.text(key).unwrap_or_default())?;
-    }
+    // A key of another type counts as missing.
+    let found = space.for_each_entry(keys, |entry| {
+        call.text_or_null(entry.and_then(|it| it.value.text()))
+    })?;
+    call.found = Some(found);
     Ok(())
 }
 

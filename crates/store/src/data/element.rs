@@ -135,6 +135,41 @@ impl<'a> Element<'a> {
     }
 }
 
+/// A string that is compared with many cells, whose numbers stay numbers for that.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sought<'a> {
+    text: &'a [u8],
+    number: Option<u64>,
+}
+
+impl<'a> Sought<'a> {
+    pub(crate) fn new(text: &'a [u8]) -> Sought<'a> {
+        let is_number = matches!(Element::compact(text), Element::Digits { .. });
+        let number = is_number.then(|| number_of(text));
+        Sought { text, number }
+    }
+
+    /// The length of a cell's string, and whether it is this one.
+    #[inline(always)]
+    pub(crate) fn compare(self, cell: &[u8], spill: Option<&Bytes>) -> (usize, bool) {
+        if let [low @ NUMBER..ESCAPED, high @ ..] = cell {
+            let number = number_in(*low, high);
+            return (digits_of(number), Some(number) == self.number);
+        }
+        let text = Element::read(cell, spill).text();
+        // Elements of one length mostly differ at their ends.
+        (
+            text.len(),
+            text.last() == self.text.last() && text == self.text,
+        )
+    }
+}
+
+#[inline]
+fn number_of(digits: &[u8]) -> u64 {
+    (digits.iter()).fold(0, |number, digit| 10 * number + u64::from(digit - b'0'))
+}
+
 #[inline]
 fn digits_of(number: u64) -> usize {
     number.max(1).ilog10() as usize + 1
@@ -308,9 +343,7 @@ impl Writer {
     /// A cell that ends its row. Returns its spill.
     pub(crate) fn cell(&mut self, element: Element<'_>) -> Option<Bytes> {
         if let Element::Digits { .. } = element {
-            let number = element
-                .iter()
-                .fold(0, |number, digit| 10 * number + u64::from(digit - b'0'));
+            let number = number_of(&element);
             self.put(&[NUMBER | number as u8 & 0x3f]);
             // With fewer widths, more pages have rows of one length.
             let width = width_of(number >> 6);

@@ -25,7 +25,7 @@ use super::defrag::{Pass, Relocate};
 use super::footprint::Estimate;
 use super::history::Recent;
 use super::measured::Measured;
-use super::tree::{Tree, TreePath};
+use super::tree::{Row as _, SortKey, TOGETHER, Together, Tree, TreePath};
 use super::value::{
     Bytes, Chunked, Kind, STRING_IN_ROW, SharedOp, Text, Value, ValueRef, hash_pair,
 };
@@ -46,6 +46,9 @@ use slots::Slots;
 /// The database in which the store's front keeps its own keys. Clients' databases have the numbers
 /// below it. It causes no events, and doesn't count for the quota.
 pub(crate) const INTERNAL: u8 = 16;
+
+/// So many keys of one command are enough to wait for memory together. [`Keyspace::for_each_entry`] needs no prefetch for them.
+pub(crate) const MANY_KEYS: usize = 16;
 
 /// All keys. Clones share them. Methods that take a key use the selected database.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -365,6 +368,32 @@ impl Keyspace {
     pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry<'_>> {
         let entry = self.current().entry(key, self.clocks)?;
         (!self.is_hidden(self.selected(), key)).then_some(entry)
+    }
+
+    /// Gives `visit` the same for each of these keys, in their order. Returns the number of those that exist.
+    pub(crate) fn for_each_entry(
+        &self,
+        keys: &[&[u8]],
+        mut visit: impl FnMut(Option<Entry<'_>>) -> Result<(), Failure>,
+    ) -> Result<usize, Failure> {
+        let mut found = 0;
+        let mut visit = |entry: Option<Entry<'_>>| {
+            found += usize::from(entry.is_some());
+            visit(entry)
+        };
+        if keys.len() < MANY_KEYS {
+            keys.iter().try_for_each(|key| visit(self.entry(key)))?;
+            return Ok(found);
+        }
+        for keys in keys.chunks(keys.len().div_ceil(keys.len().div_ceil(TOGETHER))) {
+            let sorted: Together<_> = keys.iter().map(|key| SortKey::of(key)).collect();
+            for (key, row) in keys.iter().zip(self.entries().lookup_together(&sorted)) {
+                visit(row.map(EntryRow::read).filter(|entry| {
+                    !entry.has_expired(self.clocks) && !self.is_hidden(self.selected(), key)
+                }))?;
+            }
+        }
+        Ok(found)
     }
 
     /// The value of a key, if it exists and has this type.

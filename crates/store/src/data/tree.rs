@@ -17,6 +17,7 @@ mod page;
 mod prefix;
 mod route;
 mod search;
+mod sums;
 
 use std::fmt::Debug;
 use std::slice;
@@ -40,6 +41,8 @@ pub(crate) use page::{Block, Page, Preamble, size_class};
 pub(crate) use prefix::SPILLED_NAME;
 use route::Route;
 pub(crate) use search::{Purpose, Seen, TOGETHER, Together};
+use sums::Term;
+pub(crate) use sums::{inverse, power};
 
 /// Most children of a node.
 const MOST: usize = 32;
@@ -103,6 +106,8 @@ pub(crate) trait Row: Clone + Debug + 'static {
     const OWNS_SPILLS: bool = true;
     /// Whether rows have a [`Row::deadline`]. Such a tree changes one row at a time.
     const HAS_DEADLINES: bool = false;
+    /// The odd base of its leaves' [`sums`], or 0 if they have none. Such rows have no [`Tags::Ordered`].
+    const BASE: u64 = 0;
 
     fn read(raw: Raw<'_, Self::Spill>) -> Self::View<'_>;
     fn write(view: Self::View<'_>, out: &mut Writer) -> Option<Self::Spill>;
@@ -239,12 +244,21 @@ impl<T: Row> Tree<T> {
     fn follow<'a>(
         &'a self,
         place: &TreePath,
-        mut step: impl FnMut(&'a [Child<T>], usize),
+        step: impl FnMut(&'a [Child<T>], usize),
     ) -> Run<'a, T> {
+        self.follow_to_leaf(place, step).run()
+    }
+
+    #[inline(always)]
+    fn follow_to_leaf<'a>(
+        &'a self,
+        place: &TreePath,
+        mut step: impl FnMut(&'a [Child<T>], usize),
+    ) -> &'a Leaf<T> {
         let (mut node, mut route) = (&self.root, place.children);
         loop {
             match node {
-                Node::Leaf(leaf) => return leaf.run(),
+                Node::Leaf(leaf) => return leaf,
                 Node::Inner(inner) => {
                     let at = route.pop();
                     step(&inner.children, at);
@@ -383,13 +397,28 @@ impl<T: Row> Tree<T> {
 
     #[inline(always)]
     fn change(&mut self, place: &TreePath, change: impl FnOnce(&mut Leaf<T>, usize) -> Growth) {
-        let mut change = Some(change);
-        self.change_by(place, &mut |leaf, at| {
-            change.take().expect("a place has one leaf")(leaf, at)
+        self.change_with(place, None, |leaf, at| {
+            let growth = change(leaf, at);
+            leaf.set_sum(None);
+            growth
         });
     }
 
-    fn change_by(&mut self, place: &TreePath, change: Change<'_, T>) {
+    /// The same for a change that sets the leaf's sum.
+    #[inline(always)]
+    fn change_with(
+        &mut self,
+        place: &TreePath,
+        term: Option<Term<'_, T>>,
+        change: impl FnOnce(&mut Leaf<T>, usize) -> Growth,
+    ) {
+        let mut change = Some(change);
+        let apply =
+            &mut |leaf: &mut Leaf<T>, at| change.take().expect("a place has one leaf")(leaf, at);
+        self.change_by(place, &mut Change { apply, term });
+    }
+
+    fn change_by(&mut self, place: &TreePath, change: &mut Change<'_, T>) {
         let (edges, mut right) = (
             Edges {
                 is_first: true,
@@ -425,14 +454,20 @@ impl<T: Row> Tree<T> {
 
     /// Inserts a row at a place; in a sorted tree the one that [`Tree::find`] gave, or the end.
     pub(crate) fn insert(&mut self, place: &TreePath, view: T::View<'_>) {
+        Tree::<T>::write_row(view, |row, spill| {
+            self.change(place, |leaf, at| leaf.insert(at, place.tag, row, spill))
+        });
+    }
+
+    /// Gives `store` the bytes and the spill of a new row.
+    #[inline(always)]
+    fn write_row(view: T::View<'_>, store: impl FnOnce(&mut [u8], Option<T::Spill>)) {
         if let Some(mut row) = T::long_row(view) {
-            return self.change(place, |leaf, at| leaf.insert(at, place.tag, &mut row, None));
+            return store(&mut row, None);
         }
         let mut out = Writer::new(T::LONGEST);
         let spill = T::write(view, &mut out);
-        self.change(place, |leaf, at| {
-            leaf.insert(at, place.tag, &mut out, spill)
-        });
+        store(&mut out, spill);
     }
 
     /// Changes the row at a place, but not its key. `change` gets the row and its spill apart, and writes the whole new row.
@@ -471,8 +506,11 @@ impl<T: Row> Tree<T> {
         );
         let kept = self.count - positions.len();
         while let left @ 1.. = self.count - kept {
-            self.change(&self.place(positions.start), |leaf, at| {
-                leaf.remove(at..leaf.len().min(at + left), drop)
+            let (place, mut bytes) = (self.place(positions.start), self.bytes);
+            self.follow(&place, |children, at| bytes = children[at].bytes);
+            self.change(&place, |leaf, at| match at == 0 && leaf.len() <= left {
+                true => leaf.clear(bytes),
+                false => leaf.remove(at..leaf.len().min(at + left), drop),
             });
         }
     }
@@ -605,6 +643,16 @@ impl<'a, T: Row> Range<'a, T> {
         }
     }
 
+    /// The next row as it is stored.
+    #[inline(always)]
+    pub(crate) fn next_raw(&mut self) -> Option<Raw<'a, T::Spill>> {
+        if self.at >= self.run.len() {
+            self.enter_next_leaf()?;
+        }
+        self.at += 1;
+        Some(self.run.raw(self.at - 1))
+    }
+
     /// Starts to load the beginnings of the next rows of its leaf into the processor's cache.
     pub(crate) fn prefetch_rows(&self, count: usize) {
         let rows = (self.at..self.run.len()).take(count);
@@ -629,11 +677,7 @@ impl<'a, T: Row> Iterator for Range<'a, T> {
 
     #[inline]
     fn next(&mut self) -> Option<T::View<'a>> {
-        if self.at >= self.run.len() {
-            self.enter_next_leaf()?;
-        }
-        self.at += 1;
-        Some(T::read(self.run.raw(self.at - 1)))
+        self.next_raw().map(T::read)
     }
 }
 

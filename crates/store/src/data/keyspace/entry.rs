@@ -85,6 +85,11 @@ fn take_key(raw: Raw<'_, Spill>) -> (Key<'_>, Option<&Bytes>, &[u8]) {
 }
 
 impl EntryRow {
+    #[inline(always)]
+    pub(crate) fn key(raw: Raw<'_, Spill>) -> Key<'_> {
+        take_key(raw).0
+    }
+
     /// The key of a row that hasn't spilled it.
     #[inline]
     pub(super) fn short_key(raw: Raw<'_, Spill>) -> Option<Key<'_>> {

@@ -6,7 +6,7 @@
 //!
 //! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
-use super::entry::{Entry, EntryRow};
+use super::entry::{EntryRow, Spill};
 use super::key::{Key, WholeKey};
 use super::markers::{ID, Id, Markers};
 use crate::data::allocated::Allocated;
@@ -347,71 +347,82 @@ impl<'a> Names<'a> {
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = WholeKey<'a>> {
-        self.entries_from(start, 1).map(|entry| entry.key.whole())
+        (self.rows_from(start, 1)).map(|(_, raw)| EntryRow::key(raw).whole())
     }
 
-    /// The same as entries. They are searched several at a time, first as many as are `expected`.
-    pub(crate) fn entries_from(
+    /// The same as rows behind their hashes. They are searched several at a time, first as many as are `expected`.
+    pub(crate) fn rows_from(
         self,
         start: u64,
         mut expected: usize,
-    ) -> impl Iterator<Item = Entry<'a>> {
+    ) -> impl Iterator<Item = Found<'a>> {
         let markers = self.index.markers.tree().range(&self.place_for(start));
-        let (mut markers, mut taken) = (markers.peekable(), Vec::new());
-        let batches = std::iter::from_fn(move || {
-            let count = expected.clamp(1, TOGETHER);
-            expected = if expected > count {
-                expected - count
-            } else {
-                2 * count
-            };
-            taken.clear();
-            // Only the keys tell the order of markers with the same half of a hash, so those stay together.
-            while let Some((number, ids)) = markers.next_if(|(next, _)| {
-                let is_tied = |last: &Marker| last.number >> u8::BITS == next >> u8::BITS;
-                taken.len() < count || taken.last().is_some_and(is_tied)
-            }) {
-                taken.extend(ids.chunk_by(Id::eq).map(|same| Marker {
-                    number,
-                    section: same[0],
-                    keys: same.len(),
-                }));
-            }
-            (!taken.is_empty()).then(|| self.marked(&taken))
-        });
-        let all = batches.flatten();
-        all.filter_map(move |(hash, entry)| (hash >= start).then_some(entry))
-    }
-
-    /// The entries of some markers behind their whole hashes, in order.
-    fn marked(self, markers: &[Marker]) -> Vec<(u64, Entry<'a>)> {
-        let mut found = Vec::with_capacity(markers.len());
-        for markers in markers.chunks(TOGETHER) {
-            let start = |marker: &Marker| self.index.start_of(marker.section).map(SortKey::of);
-            let starts: Option<Together<_>> = markers.iter().map(start).collect();
-            let starts = starts.expect("every marker has a section");
-            let tags = markers.iter().map(|marker| marker.number as u8);
-            let mut all = self.entries.tagged_from(&starts, tags);
-            for ((marker, start), tagged) in markers.iter().zip(&starts).zip(&mut all) {
-                let end = found.len() + marker.keys;
-                for entry in tagged {
-                    let key = entry.key.whole();
-                    let hash = self.order_of(&key);
-                    if hash >> 32 == marker.number >> u8::BITS && *key >= *start.bytes {
-                        found.push((hash, entry));
-                    }
-                    if found.len() == end {
-                        break;
+        let (mut markers, mut taken) = (markers.peekable(), Together::<Marker>::new());
+        let (mut found, mut next) = (Together::new(), 0);
+        let all = std::iter::from_fn(move || {
+            if next == found.len() {
+                let count = expected.clamp(1, TOGETHER);
+                expected = if expected > count {
+                    expected - count
+                } else {
+                    2 * count
+                };
+                taken.clear();
+                // Only the keys tell the order of markers with the same half of a hash, so those stay together.
+                while let Some((number, ids)) = markers.next_if(|(next, _)| {
+                    let is_tied = |last: &Marker| last.number >> u8::BITS == next >> u8::BITS;
+                    taken.len() < count || taken.last().is_some_and(is_tied)
+                }) {
+                    for same in ids.chunk_by(Id::eq) {
+                        taken.push(Marker {
+                            number,
+                            section: same[0],
+                            keys: same.len(),
+                        });
                     }
                 }
+                next = 0;
+                self.find_marked(&mut taken, &mut found);
             }
-        }
-        found.sort_unstable_by(|(one, first), (other, second)| {
-            (one.cmp(other)).then_with(|| first.key.whole().cmp(&second.key.whole()))
+            found.get(next).copied().inspect(|_| next += 1)
         });
-        found
+        all.filter(move |(hash, _)| *hash >= start)
+    }
+
+    /// Replaces `found` by the rows of some markers, in order.
+    fn find_marked(self, markers: &mut [Marker], found: &mut Together<Found<'a>>) {
+        found.clear();
+        for markers in markers.chunks_mut(TOGETHER) {
+            let (mut starts, mut tags) = ([SortKey::default(); TOGETHER], [0; TOGETHER]);
+            for ((marker, start), tag) in markers.iter().zip(&mut starts).zip(&mut tags) {
+                let key = self.index.start_of(marker.section);
+                (*start, *tag) = (
+                    SortKey::of(key.expect("every marker has a section")),
+                    marker.number as u8,
+                );
+            }
+            let (starts, tags) = (&starts[..markers.len()], &tags[..markers.len()]);
+            self.entries.visit_tagged(starts, tags, |at, raw| {
+                let (marker, key) = (&mut markers[at], EntryRow::key(raw).whole());
+                let hash = self.order_of(&key);
+                if hash >> 32 == marker.number >> u8::BITS && *key >= *starts[at].bytes {
+                    found.push((hash, raw));
+                    marker.keys -= 1;
+                }
+                marker.keys == 0
+            });
+        }
+        if !found.is_sorted_by(|(one, _), (other, _)| one < other) {
+            let key = |raw| EntryRow::key(raw).whole();
+            found.sort_unstable_by(|(one, first), (other, second)| {
+                (one.cmp(other)).then_with(|| key(*first).cmp(&key(*second)))
+            });
+        }
     }
 }
+
+/// A key's hash, and its row.
+type Found<'a> = (u64, Raw<'a, Spill>);
 
 /// A marker, and the number of its section's keys that have it.
 struct Marker {
@@ -427,6 +438,7 @@ mod tests {
     use electrode_vr::SplitMix64;
 
     use super::*;
+    use crate::data::keyspace::Entry;
     use crate::data::keyspace::{BulkAfter, Database};
     use crate::data::value::ValueRef;
 
@@ -495,7 +507,9 @@ mod tests {
             let owned = |key: WholeKey<'_>| key.to_vec();
             assert!((names.starting_at(0).map(owned)).eq(hashed.iter().map(|(_, key)| *key)));
             for expected in [0, TOGETHER, TOGETHER + 1, usize::MAX] {
-                let keys = names.entries_from(0, expected).map(|it| it.key.whole());
+                let keys = names
+                    .rows_from(0, expected)
+                    .map(|it| EntryRow::key(it.1).whole());
                 assert!(keys.map(owned).eq(hashed.iter().map(|(_, key)| *key)));
             }
             for (at, (hash, key)) in hashed.iter().enumerate().step_by(7) {

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::index::{SortKey, tag_of};
 use super::page::{Block, Page, Preamble, size_class};
@@ -47,7 +48,18 @@ struct Head<S> {
     spills: Vec<S>,
     /// A bit for each row that has one. As a number it would need padding.
     spilled: [u8; 16],
-    scale: Scale,
+    word: Word,
+}
+
+/// The [`Scale`] of [`Tags::Ordered`], or the leaf's [sum](super::sums). No format needs both. A reader stores the sum, also
+/// in a leaf that clones share, and 0 means that it isn't known.
+#[derive(Debug, Default)]
+struct Word(AtomicU64);
+
+impl Clone for Word {
+    fn clone(&self) -> Word {
+        Word(self.0.load(Relaxed).into())
+    }
 }
 
 #[inline]
@@ -56,6 +68,11 @@ fn below(at: usize) -> u128 {
 }
 
 impl<S> Head<S> {
+    #[inline]
+    fn scale(&self) -> Scale {
+        Scale(self.word.0.load(Relaxed))
+    }
+
     #[inline]
     fn bits(&self) -> u128 {
         u128::from_le_bytes(self.spilled)
@@ -197,10 +214,7 @@ impl<'a, T: Row> Run<'a, T> {
         match T::TAGS {
             Tags::None => 0,
             Tags::Hashed => tag_of(hash),
-            Tags::Ordered => self
-                .head
-                .map_or(Scale::default(), |head| head.scale)
-                .tag(hash),
+            Tags::Ordered => self.head.map_or(Scale::default(), Head::scale).tag(hash),
         }
     }
 
@@ -258,6 +272,14 @@ impl<'a, T: Row> Run<'a, T> {
     /// The position of a key in sorted rows.
     #[inline(always)]
     pub(crate) fn position(&self, key: SortKey<'_>, tag: u8) -> Option<usize> {
+        if T::TAGS == Tags::Ordered
+            && self.len() > T::MOST_ROWS
+            && let mut rows = self.candidates(tag)
+            && rows.len() <= 2 * TRIED
+        {
+            // A page of a small collection has too many tags to scan them all.
+            return rows.find(|at| has_name::<T>(self.raw(*at), key.bytes));
+        }
         match (T::TAGS != Tags::None).then(|| self.scan(key.bytes, tag, TRIED)) {
             Some(Ok(at)) => Some(at),
             Some(Err(false)) => None,
@@ -311,9 +333,14 @@ impl<T: Row> Default for Leaf<T> {
             assert!(
                 T::MOST_ROWS < u128::BITS as usize,
                 "a leaf has one more before it is split"
-            )
+            );
+            assert!(T::BASE == 0 || !matches!(T::TAGS, Tags::Ordered));
         };
-        Leaf(Block::new(Head::default(), &[], T::TAGS != Tags::None, &[]))
+        let mut head = Head::default();
+        if T::TAGS == Tags::Ordered {
+            head.word = Word(Scale::default().0.into());
+        }
+        Leaf(Block::new(head, &[], T::TAGS != Tags::None, &[]))
     }
 }
 
@@ -335,6 +362,18 @@ impl<T: Row> Leaf<T> {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.0.page().len()
+    }
+
+    #[inline]
+    pub(super) fn known_sum(&self) -> Option<u64> {
+        Some(self.0.head().word.0.load(Relaxed)).filter(|sum| *sum != 0)
+    }
+
+    #[inline(always)]
+    pub(super) fn set_sum(&self, sum: Option<u64>) {
+        if T::BASE != 0 {
+            self.0.head().word.0.store(sum.unwrap_or(0), Relaxed);
+        }
     }
 
     pub(super) fn address(&self) -> *const u8 {
@@ -522,6 +561,19 @@ impl<T: Row> Leaf<T> {
         }
     }
 
+    /// Removes all its rows, which have so many bytes in a snapshot, without reading them.
+    pub(super) fn clear(&mut self, bytes: u64) -> Growth {
+        const { assert!(!T::HAS_DEADLINES) };
+        let old = std::mem::take(self);
+        let spills = old.0.head().spills.iter();
+        Growth {
+            rows: -old.len().cast_signed(),
+            bytes: -bytes.cast_signed(),
+            allocated: -spills.map(|it| spilled::<T>(Some(it))).sum::<isize>(),
+            ..Growth::default()
+        }
+    }
+
     /// Removes the rows from a position on for which `keeps` is false.
     pub(super) fn retain(
         &mut self,
@@ -582,7 +634,7 @@ impl<T: Row> Leaf<T> {
         let mut upper = Head {
             spills: Vec::with_capacity(head.spills.len() - head.spills_before(at)),
             spilled: (head.bits() >> at).to_le_bytes(),
-            scale: head.scale,
+            word: head.word.clone(),
         };
         head.remove(at..page.len(), |spill| upper.spills.push(spill));
         let rows: Vec<_> = page.tagged_rows(0..page.len()).collect();
@@ -668,6 +720,7 @@ impl<T: Row> Leaf<T> {
             &own.chain(others).collect::<Vec<_>>(),
         );
         self.extend_prefix();
+        self.set_sum(None);
         if T::TAGS == Tags::Ordered {
             self.rescale(0);
         }
@@ -681,7 +734,7 @@ impl<T: Row> Leaf<T> {
     fn rescale(&mut self, more: u64) {
         let numbers: Vec<_> = (0..self.len()).map(|at| self.number(at)).collect();
         let scale = Scale::between(numbers[0], numbers[numbers.len() - 1].saturating_add(more));
-        self.0.parts_mut().0.scale = scale;
+        self.0.parts_mut().0.word = Word(scale.0.into());
         for (tag, number) in self.0.tags_mut().iter_mut().zip(numbers) {
             *tag = scale.tag(number);
         }

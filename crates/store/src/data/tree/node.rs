@@ -7,6 +7,7 @@ use super::index::{Heads, SortKey};
 use super::leaf::{Growth, Leaf, capacity_for, fit, insert_at};
 use super::prefix::shared_length;
 use super::route::Route;
+use super::sums::Term;
 use super::{MOST, Raw, Row};
 use crate::data::allocated::{Allocated, of_shared, rounded};
 use crate::data::defrag::{Pass, Relocate};
@@ -78,7 +79,11 @@ pub(super) struct Edges {
 }
 
 /// Changes a leaf at a position.
-pub(super) type Change<'a, T> = &'a mut dyn FnMut(&mut Leaf<T>, usize) -> Growth;
+pub(super) struct Change<'a, T: Row> {
+    pub(super) apply: &'a mut dyn FnMut(&mut Leaf<T>, usize) -> Growth,
+    /// With this, the halves of a split leaf get their sums.
+    pub(super) term: Option<Term<'a, T>>,
+}
 
 impl<T: Row> Inner<T> {
     pub(super) fn of(children: Vec<Child<T>>, summaries: Summaries) -> Inner<T> {
@@ -198,14 +203,22 @@ fn growth_of(before: usize, after: usize) -> isize {
 }
 
 #[inline(never)]
-fn split<T: Row>(leaf: &mut Leaf<T>, changed: usize, edges: Edges) -> Child<T> {
+fn split<T: Row>(
+    leaf: &mut Leaf<T>,
+    changed: usize,
+    edges: Edges,
+    term: Option<Term<'_, T>>,
+) -> Child<T> {
     let at = match changed {
         0 if edges.is_first => 1,
         _ if edges.is_last && changed + 1 == leaf.len() => leaf.densest_end(),
         _ => leaf.middle(),
     };
     let separator = Separator::between::<T>(leaf.run().raw(at - 1), leaf.run().raw(at));
+    let sums = term.map(|term| leaf.sums_around(at, term));
     let right = leaf.split_off(at);
+    leaf.set_sum(sums.map(|[lower, _]| lower));
+    right.set_sum(sums.map(|[_, upper]| upper));
     Child {
         separator,
         count: right.len(),
@@ -274,17 +287,17 @@ impl<T: Row> Node<T> {
         &mut self,
         (mut path, row): (Route, usize),
         edges: Edges,
-        change: Change<'_, T>,
+        change: &mut Change<'_, T>,
         right: &mut Option<Child<T>>,
     ) -> Growth {
         let inner = match self {
             Node::Inner(inner) => Arc::make_mut(inner),
             Node::Leaf(leaf) => {
                 let before = leaf.own_bytes();
-                let mut growth = change(leaf, row);
+                let mut growth = (change.apply)(leaf, row);
                 if leaf.is_overfull() {
                     let last = row + (growth.rows - 1).max(0).cast_unsigned();
-                    *right = Some(split(leaf, last, edges));
+                    *right = Some(split(leaf, last, edges, change.term));
                 }
                 growth.allocated += growth_of(before, leaf.own_bytes());
                 return growth;

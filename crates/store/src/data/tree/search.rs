@@ -8,9 +8,9 @@ use smallvec::SmallVec;
 use super::hints::Hint;
 use super::index::SortKey;
 use super::leaf::{Leaf, Run, bisect};
-use super::node::{Inner, Node};
+use super::node::{Child, Inner, Node};
 use super::prefix::has_name;
-use super::{Range, Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
+use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
@@ -31,34 +31,21 @@ pub(crate) enum Purpose {
     Remove,
 }
 
-/// An iterator over the rows with one tag.
-pub(crate) struct Tagged<'a, T: Row> {
-    range: Range<'a, T>,
+/// The first row with a tag in these leaves, from a row of the first one on, and its position. The leaves before it are split off.
+#[inline(always)]
+fn next_tagged<'a, T: Row>(
+    leaves: &mut &'a [Child<T>],
     tag: u8,
-}
-
-impl<T: Row> Tagged<'_, T> {
-    /// Goes to the next such row, unless it is at one. `None`: there is none.
-    #[inline]
-    fn skip_others(&mut self) -> Option<()> {
-        loop {
-            if let Some(at) = self.range.run.page.next_with(self.tag, self.range.at) {
-                self.range.at = at;
-                return Some(());
-            }
-            self.range.enter_next_leaf()?;
+    mut from: usize,
+) -> Option<(usize, Raw<'a, T::Spill>)> {
+    while let Some(Node::Leaf(leaf)) = leaves.first().map(|child| &child.node) {
+        let run = leaf.run();
+        if let Some(at) = run.page.next_with(tag, from) {
+            return Some((at, run.raw(at)));
         }
+        (*leaves, from) = (&leaves[1..], 0);
     }
-}
-
-impl<'a, T: Row> Iterator for Tagged<'a, T> {
-    type Item = T::View<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<T::View<'a>> {
-        self.skip_others()?;
-        self.range.next()
-    }
+    None
 }
 
 impl<T: Row> Inner<T> {
@@ -191,43 +178,66 @@ impl<T: Row> Tree<T> {
         }
     }
 
-    /// For up to [`TOGETHER`] keys the rows with a [`SortKey::tag`], from the start of the key's leaf on. The first
-    /// row of each is on its way into the cache.
-    pub(crate) fn tagged_from<'a>(
+    /// For each of up to [`TOGETHER`] keys, gives `is_last` its position and the rows with its tag, from the start of the key's
+    /// leaf on, until that returns true.
+    #[inline]
+    pub(crate) fn visit_tagged<'a>(
         &'a self,
         keys: &[SortKey<'_>],
-        tags: impl Iterator<Item = u8>,
-    ) -> Vec<Tagged<'a, T>> {
-        let mut places = [TreePath::default(); TOGETHER];
-        self.leaves_of(keys, |key, level, at| places[key].children.push(level, at));
-        let start = |(place, tag)| {
-            let range = self.range(place);
-            range.next_leaves().take(2).for_each(Leaf::prefetch_head);
-            Tagged { range, tag }
-        };
-        let mut all: Vec<_> = places[..keys.len()].iter().zip(tags).map(start).collect();
-        for tagged in &mut all {
-            tagged.skip_others();
-            tagged.range.prefetch_rows(1);
+        tags: &[u8],
+        mut is_last: impl FnMut(usize, Raw<'a, T::Spill>) -> bool,
+    ) {
+        // A key's leaf, and the later ones of the same node.
+        let mut all: [&[Child<T>]; TOGETHER] = [&[]; _];
+        self.leaves_of(keys, |key, _, (children, at)| all[key] = &children[at..]);
+        let counts = all.map(<[_]>::len);
+        for child in all.iter().flat_map(|leaves| leaves.iter().take(3).skip(1)) {
+            if let Node::Leaf(leaf) = &child.node {
+                leaf.prefetch_head();
+            }
         }
-        all
+        let mut firsts = [None; TOGETHER];
+        for ((leaves, tag), first) in all.iter_mut().zip(tags).zip(&mut firsts) {
+            *first = next_tagged(leaves, *tag, 0);
+            first.inspect(|(_, raw)| prefetch(&raw.bytes[0]));
+        }
+        'keys: for (key, tag) in tags.iter().enumerate() {
+            let mut next = firsts[key];
+            while let Some((at, raw)) = next {
+                if is_last(key, raw) {
+                    continue 'keys;
+                }
+                next = next_tagged(&mut all[key], *tag, at + 1);
+            }
+            let mut rest = self.range(&self.leaf_for(keys[key]).0);
+            let mut is_left = (0..counts[key]).all(|_| rest.enter_next_leaf().is_some());
+            while is_left {
+                is_left = match rest.run.page.next_with(*tag, rest.at) {
+                    Some(at) => {
+                        rest.at = at + 1;
+                        !is_last(key, rest.run.raw(at))
+                    }
+                    None => rest.enter_next_leaf().is_some(),
+                };
+            }
+        }
     }
 
     /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache, and their level. `step` gets a key's
-    /// position, a level, and the index there.
+    /// position, a level, and the children and the index there.
     #[inline(always)]
-    fn leaves_of(
-        &self,
+    fn leaves_of<'a>(
+        &'a self,
         keys: &[SortKey<'_>],
-        mut step: impl FnMut(usize, u32, usize),
-    ) -> (Together<&Leaf<T>>, u32) {
+        mut step: impl FnMut(usize, u32, (&'a [Child<T>], usize)),
+    ) -> (Together<&'a Leaf<T>>, u32) {
         let (mut all, mut level) = ([&self.root; TOGETHER], 0);
         let nodes = &mut all[..keys.len()];
         while let Some(Node::Inner(_)) = nodes.first() {
             for (position, (node, key)) in nodes.iter_mut().zip(keys).enumerate() {
                 if let Node::Inner(inner) = *node {
                     let at = inner.child_for(*key);
-                    step(position, level, at);
+                    step(position, level, (&inner.children, at));
                     *node = &inner.children[at].node;
                 }
             }
@@ -253,7 +263,8 @@ impl<T: Row> Tree<T> {
     /// Loads into the processor's cache what up to [`TOGETHER`] keys will need, level by level. The rows need tags.
     pub(crate) fn prefetch(&self, keys: &[SortKey<'_>], purpose: Purpose) -> Seen<'_, T> {
         let (mut hints, mut seen) = ([Hint::default(); TOGETHER], [None; TOGETHER]);
-        let (leaves, level) = self.leaves_of(keys, |key, level, at| hints[key].push(level, at));
+        let (leaves, level) =
+            self.leaves_of(keys, |key, level, (_, at)| hints[key].push(level, at));
         let rows = &mut seen[..keys.len()];
         for (((key, leaf), mut hint), row) in keys.iter().zip(&leaves).zip(hints).zip(&mut *rows) {
             let (hash, run) = (key.hash_for::<T>(), leaf.run());
@@ -283,6 +294,31 @@ impl<T: Row> Tree<T> {
             }
         }
         seen
+    }
+
+    /// Looks up to [`TOGETHER`] keys up. Unlike a prefetch and single lookups, it descends only once for an absent key.
+    pub(crate) fn lookup_together(&self, keys: &[SortKey<'_>]) -> Seen<'_, T> {
+        let (mut tags, mut found) = ([0; TOGETHER], [None; TOGETHER]);
+        let leaves = self.leaves_of(keys, |_, _, _| {}).0;
+        for (((key, leaf), tag), row) in keys.iter().zip(&leaves).zip(&mut tags).zip(&mut found) {
+            let run = leaf.run();
+            *tag = run.tag(key.hash_for::<T>());
+            *row = run.page.next_with(*tag, 0).map(|at| run.raw(at));
+        }
+        for raw in found[..keys.len()].iter().flatten() {
+            prefetch_all(raw.bytes);
+            raw.spill.into_iter().for_each(prefetch);
+        }
+        for (((key, leaf), tag), row) in keys.iter().zip(&leaves).zip(tags).zip(&mut found) {
+            if row.is_some_and(|raw| !has_name::<T>(raw, key.bytes)) {
+                let run = leaf.run();
+                *row = run.position(*key, tag).map(|at| run.raw(at));
+            }
+            row.and_then(|raw| raw.spill)
+                .into_iter()
+                .for_each(T::prefetch);
+        }
+        found
     }
 
     /// Loads the whole leaves of up to [`TOGETHER`] keys.

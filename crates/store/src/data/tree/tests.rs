@@ -201,7 +201,8 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
                 // Hints of the tree before its changes are mostly wrong.
                 let sought: Vec<_> = keys.iter().map(|key| key_of(key)).collect();
                 [&before, &tree][random.next() as usize % 2].prefetch(&sought, Purpose::Write);
-                for key in keys {
+                for (key, row) in keys.iter().zip(tree.lookup_together(&sought)) {
+                    assert_eq!(row.map(Pair::read), tree.lookup(key_of(key)));
                     assert_eq!(
                         tree.lookup(key_of(key)).map(|row| row.1),
                         model.get(key).map(Vec::as_slice)

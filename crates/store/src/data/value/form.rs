@@ -179,6 +179,18 @@ impl<'a, T: Row, X: Clone> FormRef<'a, T, X> {
         }
     }
 
+    /// Whether there is such a row, among rows in the order of their hashes.
+    #[inline]
+    pub(super) fn has_sorted(self, key: SortKey<'_>) -> bool {
+        match self {
+            FormRef::Small(small) => {
+                let run = run_of::<T>(small);
+                run.position(key, run.tag(key.number)).is_some()
+            }
+            FormRef::Large(large) => large.rows.lookup(key).is_some(),
+        }
+    }
+
     /// The place of that row.
     pub(super) fn locate(self, key: SortKey<'_>) -> Option<TreePath> {
         let FormRef::Small(small) = self else {
@@ -594,6 +606,14 @@ impl<'a, T: Row> Rows<'a, T> {
                 position,
             ),
             Rows::Tree(tree) => Iter::Stored(tree.iter_from(position)),
+        }
+    }
+
+    /// The page or the leaf with the row that is stored at a position, and the row's index there.
+    pub(super) fn run_at(self, position: usize) -> (Run<'a, T>, usize) {
+        match self {
+            Rows::Small(small) | Rows::Reordered(small) => (run_of(small), position),
+            Rows::Tree(tree) => tree.run_at(position),
         }
     }
 

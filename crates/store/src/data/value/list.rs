@@ -1,11 +1,11 @@
 //! A list of byte strings.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use super::form::{Form, FormRef, Rows};
 use super::{Bytes, LENGTH, hash_of};
-use crate::data::element::{Element, IN_ROW, Writer, long_cell};
-use crate::data::tree::{Raw, Row};
+use crate::data::element::{Element, IN_ROW, Sought, Writer, long_cell};
+use crate::data::tree::{Raw, Row, inverse, power};
 
 /// A list.
 ///
@@ -32,6 +32,7 @@ impl Row for Item {
     const LONGEST: usize = IN_ROW;
     /// For the same reason leaves are large, and hold [long elements](LONGEST_IN_LEAF).
     const MOST_BYTES: usize = 8192;
+    const BASE: u64 = BASE;
 
     #[inline(always)]
     fn read(raw: Raw<'_, Bytes>) -> Element<'_> {
@@ -62,27 +63,8 @@ impl Row for Item {
 const BASE: u64 = electrode_vr::random::GAMMA;
 const INVERSE: u64 = inverse(BASE);
 
-/// Each step doubles the number of correct bits, from 3 on.
-const fn inverse(odd: u64) -> u64 {
-    let mut inverse = odd;
-    let mut step = 0;
-    while step < 5 {
-        inverse = inverse.wrapping_mul(2_u64.wrapping_sub(odd.wrapping_mul(inverse)));
-        step += 1;
-    }
-    inverse
-}
-
-fn power(base: u64, mut exponent: usize) -> u64 {
-    let (mut result, mut square) = (1_u64, base);
-    while exponent > 0 {
-        if exponent % 2 == 1 {
-            result = result.wrapping_mul(square);
-        }
-        square = square.wrapping_mul(square);
-        exponent /= 2;
-    }
-    result
+fn term(raw: Raw<'_, Bytes>) -> u64 {
+    hash_of(&Item::read(raw))
 }
 
 /// An end of a list.
@@ -95,6 +77,36 @@ pub(crate) enum End {
 impl<'a> ListRef<'a> {
     pub(crate) fn elements(self) -> Rows<'a, Item> {
         self.0.rows()
+    }
+
+    /// Compares up to `most` elements from an end with one. `visit` gets the position and the length of each, and whether it is equal.
+    #[inline]
+    pub(crate) fn search<B>(
+        self,
+        wanted: &[u8],
+        (from, most): (End, usize),
+        mut visit: impl FnMut(usize, usize, bool) -> ControlFlow<B>,
+    ) -> ControlFlow<B> {
+        let (wanted, len, mut done) = (Sought::new(wanted), self.len(), 0);
+        while let left @ 1.. = most.min(len) - done {
+            let position = if from == End::Left {
+                done
+            } else {
+                len - 1 - done
+            };
+            let (run, at) = self.elements().run_at(position);
+            let (count, step) = match from {
+                End::Left => (run.len() - at, 1),
+                End::Right => (at + 1, -1),
+            };
+            for nth in 0..count.min(left).cast_signed() {
+                let raw = run.raw(at.wrapping_add_signed(nth * step));
+                let (length, is_equal) = wanted.compare(raw.bytes, raw.spill);
+                visit(position.wrapping_add_signed(nth * step), length, is_equal)?;
+            }
+            done += count.min(left);
+        }
+        ControlFlow::Continue(())
     }
 
     /// A list of the elements at these positions.
@@ -122,7 +134,7 @@ impl List {
                 (len, self.digest().wrapping_add(term))
             }
         };
-        self.put_in(at, element);
+        self.put_in(at, element, hash);
         self.0.set_digest(digest);
     }
 
@@ -141,7 +153,7 @@ impl List {
         });
     }
 
-    /// Removes all elements but those at these positions. This reads the kept or the removed ones, whichever are fewer.
+    /// Removes all elements but those at these positions. This adds up the kept or the removed ones, whichever are fewer.
     pub(crate) fn keep(&mut self, positions: Range<usize>) {
         let (before, after) = (0..positions.start, positions.end..self.len());
         let kept = match 2 * positions.len() < self.len() {
@@ -162,18 +174,18 @@ impl List {
 
     /// Replaces the element at a position that there is.
     pub(crate) fn set(&mut self, at: usize, element: &[u8]) {
-        let old = self.take_out(at);
-        self.put_in(at, element);
+        let (old, new) = (self.take_out(at), hash_of(element));
+        self.put_in(at, element, new);
         let term = |hash: u64| hash.wrapping_mul(power(BASE, at));
-        self.0.replace_term(term(old), term(hash_of(element)));
+        self.0.replace_term(term(old), term(new));
     }
 
-    /// Inserts an element at a position. This reads the list from there to its nearer end.
+    /// Inserts an element at a position. This adds up the list from there to its nearer end.
     pub(crate) fn insert(&mut self, at: usize, element: &[u8]) {
-        self.rework(at..at, |list| list.put_in(at, element));
+        self.rework(at..at, |list| list.put_in(at, element, hash_of(element)));
     }
 
-    /// Removes the elements at these positions, which ascend. This reads the list from the nearer
+    /// Removes the elements at these positions, which ascend. This adds up the list from the nearer
     /// end to the farthest of them.
     pub(crate) fn remove(&mut self, positions: &[usize]) {
         if let (Some(first), Some(last)) = (positions.first(), positions.last()) {
@@ -183,11 +195,14 @@ impl List {
         }
     }
 
-    /// Inserts an element, and leaves the digest to the caller.
-    fn put_in(&mut self, at: usize, element: &[u8]) {
+    /// Inserts an element with this hash, and leaves the digest to the caller.
+    fn put_in(&mut self, at: usize, element: &[u8], hash: u64) {
         self.0.make_room(element.len());
-        self.0
-            .insert(&self.0.view().place(at, 0), Element::compact(element));
+        let (place, element) = (self.0.view().place(at, 0), Element::compact(element));
+        match self.0 {
+            Form::Small(_) => self.0.insert(&place, element),
+            Form::Large(_) => (self.0.large().rows).insert_with_term(&place, element, hash, &term),
+        }
     }
 
     /// Removes an element and returns its hash. It leaves the digest to the caller.
@@ -199,7 +214,7 @@ impl List {
         hash
     }
 
-    /// Inserts or removes elements within a span, and hashes the shorter side of the list again.
+    /// Inserts or removes elements within a span, and adds up the shorter side of the list again.
     fn rework(&mut self, span: Range<usize>, change: impl FnOnce(&mut List)) {
         let len = self.len();
         let outside = self.digest().wrapping_sub(self.terms(span.clone()));
@@ -219,6 +234,9 @@ impl List {
     /// What the elements at these positions add to the digest.
     fn terms(&self, positions: Range<usize>) -> u64 {
         let (mut sum, mut factor) = (0_u64, power(BASE, positions.start));
+        if let Rows::Tree(tree) = self.view().elements() {
+            return tree.sum(positions, &term).wrapping_mul(factor);
+        }
         for element in self
             .view()
             .elements()
@@ -235,6 +253,104 @@ impl List {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data::value::form::PAGE;
+
+    fn digest_of(elements: &[Vec<u8>]) -> u64 {
+        let next = |sum: u64, it: &Vec<u8>| sum.wrapping_mul(BASE).wrapping_add(hash_of(it));
+        elements.iter().rev().fold(0, next)
+    }
+
+    #[test]
+    fn the_sums_of_leaves_give_the_digest_of_the_elements_in_every_clone() {
+        for seed in 0..12 {
+            let mut random = electrode_vr::SplitMix64(seed);
+            let mut below = |end: usize| (random.next() % end as u64) as usize;
+            let (mut list, mut model, mut clones) = (List::default(), Vec::new(), Vec::new());
+            let lengths = [0, 0, 0, 60, IN_ROW + 1, LONGEST_IN_LEAF + 1];
+            let lengths = &lengths[..1 + seed as usize % 6];
+            for _ in 0..150 {
+                let (len, kind) = (model.len(), below(9));
+                let element = format!(
+                    "{}{}",
+                    below(300),
+                    "x".repeat(lengths[below(lengths.len())])
+                );
+                let element = element.into_bytes();
+                for _ in 0..if kind < 4 { [1, 5, 300][below(3)] } else { 1 } {
+                    match kind {
+                        0 => (
+                            list.push(End::Left, &element),
+                            model.insert(0, element.clone()),
+                        ),
+                        1 | 2 => (list.push(End::Right, &element), model.push(element.clone())),
+                        3 => (list.pop(End::Right), drop(model.pop())),
+                        _ if len == 0 => ((), ()),
+                        4 => {
+                            let at = below(len + 1);
+                            (list.insert(at, &element), model.insert(at, element.clone()))
+                        }
+                        5 => {
+                            let at = below(len);
+                            (list.set(at, &element), model[at].clone_from(&element))
+                        }
+                        6 => {
+                            let (wanted, mut found) = (model[below(len)].clone(), Vec::new());
+                            let from = [End::Left, End::Right][below(2)];
+                            _ = list.view().search::<()>(
+                                &wanted,
+                                (from, len),
+                                |at, length, is_equal| {
+                                    assert_eq!(
+                                        (length, is_equal),
+                                        (model[at].len(), model[at] == wanted)
+                                    );
+                                    found.extend(is_equal.then_some(at));
+                                    ControlFlow::Continue(())
+                                },
+                            );
+                            found.sort_unstable();
+                            (list.remove(&found), model.retain(|it| *it != wanted))
+                        }
+                        7 => {
+                            let kept = below(len / 3 + 1)..len - below(len / 3 + 1);
+                            (list.keep(kept.clone()), model = model[kept].to_vec())
+                        }
+                        _ => (clones.push((list.clone(), model.clone())), ()),
+                    };
+                }
+                assert_eq!(list.digest(), digest_of(&model), "{seed}");
+            }
+            for (list, model) in clones.into_iter().chain([(list, model)]) {
+                assert!(
+                    list.view()
+                        .elements()
+                        .iter()
+                        .map(|it| it.to_vec())
+                        .eq(model.clone())
+                );
+                assert_eq!(list.terms(0..model.len()), digest_of(&model), "{seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_list_that_grew_at_its_ends_is_added_up_without_its_elements() {
+        let mut list = List::default();
+        for number in 0..20_000_u32 {
+            let end = if number % 3 == 0 {
+                End::Left
+            } else {
+                End::Right
+            };
+            list.push(end, &number.to_be_bytes());
+        }
+        let (Rows::Tree(tree), read) = (list.view().elements(), std::cell::Cell::new(0)) else {
+            panic!("it is large");
+        };
+        let counting = |raw: Raw<'_, Bytes>| (term(raw), read.set(read.get() + 1)).0;
+        assert_eq!(tree.sum(0..20_000, &counting), list.digest());
+        assert!(read.get() <= PAGE.0, "{} were read", read.get());
+    }
 
     #[test]
     fn the_digest_follows_every_change() {

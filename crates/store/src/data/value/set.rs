@@ -58,7 +58,7 @@ impl<'a> SetRef<'a> {
 
     /// The same for a member that is hashed [`by_name`] already.
     pub(crate) fn has(self, member: SortKey<'_>) -> bool {
-        self.0.lookup(member).is_some()
+        self.0.has_sorted(member)
     }
 }
 

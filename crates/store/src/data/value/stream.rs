@@ -16,7 +16,7 @@ use crate::data::tree::{SortKey, Tree, TreePath};
 use crate::pipeline::{put, take};
 
 pub(crate) use parts::{Part, Subject};
-use parts::{PartRow, Stored, Templates, digest_of, stored_key};
+use parts::{PartRow, Stored, Templates, digest_of, stored_key, template_of};
 
 /// An entry's ID: a time in milliseconds, and a number among the entries of that time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,12 +102,9 @@ struct Summary {
 
 impl Summary {
     fn remove(&mut self, stored: Stored<'_>) {
-        let part = self.templates.part(stored);
-        self.digest = self
-            .digest
-            .wrapping_sub(digest_of(&part.key(), &part.value()));
+        self.digest = (self.digest).wrapping_sub(self.templates.part(stored).digest());
         self.entries -= usize::from(stored.is_entry());
-        self.templates.release(stored);
+        self.templates.release(stored.template);
     }
 }
 
@@ -310,7 +307,8 @@ impl Stream {
         if let Ok(place) = &place {
             summary.remove(parts.item(place));
         }
-        summary.digest = summary.digest.wrapping_add(digest_of(key, value));
+        let own = digest_of(key, value);
+        summary.digest = summary.digest.wrapping_add(own);
         summary.entries += usize::from(row.is_entry());
         let taken = row
             .is_entry()
@@ -321,6 +319,10 @@ impl Stream {
         }
         match &place {
             Ok(place) => parts.replace(place, row),
+            // Only entries are commonly removed in long ranges.
+            Err(place) if row.is_entry() => {
+                parts.insert_with_term(place, row, own, &|raw| summary.templates.term(raw))
+            }
             Err(place) => parts.insert(place, row),
         }
         place.is_err()
@@ -361,13 +363,16 @@ impl Stream {
         self.position(front)..self.position(&end)
     }
 
-    /// Removes the parts at these positions.
+    /// Removes the parts at these positions, and leaves the number of entries to the caller.
     fn remove_all(&mut self, positions: Range<usize>) {
         let Content { parts, summary } = Arc::make_mut(&mut self.0);
-        parts
-            .iter_from(positions.start)
-            .take(positions.len())
-            .for_each(|row| summary.remove(row));
+        let sum = parts.sum(positions.clone(), &|raw| summary.templates.term(raw));
+        summary.digest = summary.digest.wrapping_sub(sum);
+        let mut rows = parts.iter_from(positions.start);
+        for raw in positions.clone().map_while(|_| rows.next_raw()) {
+            summary.templates.release(template_of(raw));
+        }
+        drop(rows);
         parts.drain(positions);
     }
 
@@ -434,6 +439,7 @@ impl Stream {
         if count > 0 {
             let start = self.position(&[keys::ENTRY]);
             self.remove_all(start..start + count);
+            Arc::make_mut(&mut self.0).summary.entries -= count;
         }
     }
 
@@ -612,4 +618,57 @@ impl Stream {
 /// What a part was made of.
 pub(crate) fn read<T: DeserializeOwned>(part: Part<'_>) -> Option<T> {
     take(part.stored.value).map(|(value, _)| value)
+}
+
+#[cfg(test)]
+mod tests {
+    use electrode_vr::SplitMix64;
+
+    use super::*;
+    use crate::answer::Answer;
+
+    #[test]
+    fn a_trimmed_stream_equals_one_that_never_had_those_entries() {
+        for seed in 0..6 {
+            let (mut random, mut stream, mut last) = (SplitMix64(seed), Stream::default(), Id::MIN);
+            let mut below = |end: usize| (random.next() % end as u64) as usize;
+            for _ in 0..40 {
+                let before = stream.clone();
+                for _ in 0..[1, 30, 900][below(3)] {
+                    let (name, value) = (
+                        [b'a' + below(20) as u8],
+                        vec![b'v'; [1, 1, 9, 300][below(4)]],
+                    );
+                    let fields = [Answer::Array(2), Answer::Bulk(&name), Answer::Bulk(&value)];
+                    last = last.next().unwrap();
+                    stream.add(
+                        last,
+                        &fields.iter().fold(Vec::new(), |out, it| it.append_to(out)),
+                    );
+                    if seed % 2 == 1 && below(4) == 0 {
+                        stream.set_group(b"group", Group { last });
+                        stream.give(b"group", last, &Pending::released(1));
+                    }
+                }
+                match below(6) {
+                    0 => _ = stream.delete(stream.part(1 + below(stream.len())).id()),
+                    1 => _ = stream.remove_group(b"group"),
+                    2 => {}
+                    _ => stream.trim(below(stream.len() + 1)),
+                }
+                for stream in [&stream, &before] {
+                    let mut fresh = Stream::default();
+                    (stream.parts_from(0))
+                        .for_each(|part| _ = fresh.set(&part.key(), &part.value()));
+                    assert_eq!(
+                        (fresh.digest(), fresh.len()),
+                        (stream.digest(), stream.len()),
+                        "{seed}"
+                    );
+                }
+            }
+            stream.trim(stream.len());
+            assert!(stream.0.summary.templates.is_unused());
+        }
+    }
 }

@@ -5,7 +5,7 @@ use crate::Kv;
 use crate::batch::commands::take_words;
 use crate::batch::{CommandList, Unit, Words};
 use crate::commands::{Access, find};
-use crate::data::keyspace::{EntryRow, INTERNAL, Keyspace};
+use crate::data::keyspace::{EntryRow, INTERNAL, Keyspace, MANY_KEYS};
 use crate::data::tree::{Purpose, Row as _, SortKey, TOGETHER, Together};
 use crate::data::value::ValueRef;
 
@@ -43,6 +43,9 @@ const FEW_WORDS: usize = 5;
 
 /// The common commands that remove a key.
 const REMOVING: [&str; 3] = ["del", "unlink", "getdel"];
+
+/// The commands that use [`Keyspace::for_each_entry`].
+const LOADING: [&str; 3] = ["mget", "exists", "touch"];
 
 fn is_among(name: &[u8], names: &[&str]) -> bool {
     (names.iter()).any(|it| it.as_bytes().eq_ignore_ascii_case(name))
@@ -117,7 +120,12 @@ pub(super) fn prefetch<'a>(
                 let removes = is_among(words[0], &REMOVING);
                 batch.purpose = if removes { Purpose::Remove } else { purpose };
             }
-            let many = (words.len() > FEW_WORDS).then(|| Some(find(words[0])?.keys(&words)));
+            let many = (words.len() > FEW_WORDS).then(|| {
+                match words.len() > MANY_KEYS && is_among(words[0], &LOADING) {
+                    true => Some(Default::default()),
+                    false => Some(find(words[0])?.keys(&words)),
+                }
+            });
             let own = many.as_ref().and_then(Option::as_deref).or(words.get(1..2));
             let elements = [words.get(2), words.last()].map(|it| it.copied().unwrap_or_default());
             for key in own.unwrap_or_default().iter().take(MOST_KEYS) {

@@ -73,6 +73,8 @@ pub(super) struct Runner {
     pub(super) index: ReadIndex,
     /// The answers since [`Runner::begin`].
     pub(super) answers: Vec<u8>,
+    /// The last command's [`Call::found`].
+    found: Option<usize>,
     /// The steps of the whole op, and those before the present unit.
     pub(super) steps: usize,
     steps_before: usize,
@@ -93,6 +95,7 @@ impl Runner {
             atomic: false,
             index: ReadIndex::default(),
             answers: Vec::new(),
+            found: None,
             steps: 0,
             steps_before: 0,
         }
@@ -182,7 +185,7 @@ impl Runner {
                 Err(_) => return Outcome::Long,
             }
             if let Some(lookups) = &mut lookups {
-                lookups.count_command(space.look(), &words, &self.answers[answered..]);
+                lookups.count_command(space.look(), &words, &self.answers[answered..], self.found);
             }
             if is_import {
                 if let Some(Answer::Error(error)) = Answers::new(&self.answers).next() {
@@ -244,7 +247,7 @@ impl Runner {
         // An odd step visits every number.
         self.seed = self.seed.wrapping_add(0x2545_f491_4f6c_dd1d);
         self.steps += call.spent() + COMMAND_STEPS;
-        self.answers = call.answers;
+        (self.answers, self.found) = (call.answers, call.found);
         let Err(failure) = done else {
             return Ok(());
         };

@@ -67,12 +67,18 @@ fn split(raw: Raw<'_, Spills<Bytes>>) -> (Option<(u8, u16)>, Raw<'_, Spills<Byte
     (template, Raw { bytes, ..raw })
 }
 
+#[inline]
+pub(super) fn template_of(raw: Raw<'_, Spills<Bytes>>) -> Option<(u8, u16)> {
+    split(raw).0
+}
+
 impl Row for PartRow {
     type View<'a> = Stored<'a>;
     type Spill = Spills<Bytes>;
     const MOST_ROWS: usize = 127;
     const LONGEST: usize = IN_ROW;
     const TAGS: Tags = Tags::Hashed;
+    const BASE: u64 = 1;
 
     fn read(raw: Raw<'_, Self::Spill>) -> Stored<'_> {
         let (template, pair) = split(raw);
@@ -199,9 +205,20 @@ impl Templates {
         Some(at)
     }
 
-    /// A part is removed.
-    pub(super) fn release(&mut self, part: Stored<'_>) {
-        if let Some((at, _)) = part.template {
+    #[cfg(test)]
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.iter().all(|(_, uses)| *uses == 0)
+    }
+
+    /// What a row adds to the stream's digest.
+    pub(super) fn term(&self, raw: Raw<'_, Spills<Bytes>>) -> u64 {
+        self.part(PartRow::read(raw)).digest()
+    }
+
+    /// A part with this template is removed.
+    #[inline]
+    pub(super) fn release(&mut self, template: Option<(u8, u16)>) {
+        if let Some((at, _)) = template {
             match &mut self.0[usize::from(at)] {
                 last @ (_, 1) => *last = Default::default(),
                 (_, uses) => *uses -= 1,
@@ -292,6 +309,10 @@ impl<'a> Part<'a> {
             true => SmallVec::from_slice(&keys::entry(self.id())),
             false => SmallVec::from_slice(self.stored.key),
         }
+    }
+
+    pub(super) fn digest(self) -> u64 {
+        digest_of(&self.key(), &self.value())
     }
 
     pub(crate) fn value_len(self) -> usize {
