@@ -237,9 +237,6 @@ fn lrem(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.count(found.len())
 }
 
-/// Removing so many elements takes about as long as copying one. With more, LTRIM copies the rest, and another thread frees the list.
-const REMOVED_PER_COPY: usize = 16;
-
 fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (start, end) = (call.number(2)?, call.number(3)?);
     let Some(list) = space.read::<List>(call.words[1])? else {
@@ -255,18 +252,12 @@ fn ltrim(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let bytes = |positions: Range<usize>| list.elements().bytes_between(positions);
     let kept_bytes = bytes(kept.clone());
     let removed_bytes = bytes(0..len) - kept_bytes;
-    let keeps_most = removed <= kept.len();
-    call.spend_bytes(if keeps_most {
-        removed_bytes
-    } else {
-        kept_bytes
-    })?;
-    if keeps_most
-        || removed <= REMOVED_PER_COPY * kept.len()
-            && removed_bytes <= REMOVED_PER_COPY * kept_bytes
-    {
+    let pops = removed <= kept.len();
+    call.spend_bytes(if pops { removed_bytes } else { kept_bytes })?;
+    if pops {
         space.change(call.words[1], |list: &mut List| list.keep(kept))?;
     } else {
+        // Unlike a change, this raises the version also if the digest stays the same. That is a part of the result.
         let part = Value::List(list.part(kept));
         let expires = space.entry(call.words[1]).map_or(0, |entry| entry.expires);
         space.put(call.words[1], part, expires);

@@ -111,6 +111,13 @@ impl<'a> ListRef<'a> {
 
     /// A list of the elements at these positions.
     pub(crate) fn part(self, positions: Range<usize>) -> List {
+        /// Removing so many elements from a clone takes about as long as copying one.
+        const REMOVED_PER_COPY: usize = 16;
+        if self.len() <= REMOVED_PER_COPY * positions.len() {
+            let mut part = self.owned();
+            part.keep(positions);
+            return part;
+        }
         let mut part = List::default();
         let elements = self.elements().iter_from(positions.start);
         for element in elements.take(positions.len()) {
@@ -350,6 +357,25 @@ mod tests {
         let counting = |raw: Raw<'_, Bytes>| (term(raw), read.set(read.get() + 1)).0;
         assert_eq!(tree.sum(0..20_000, &counting), list.digest());
         assert!(read.get() <= PAGE.0, "{} were read", read.get());
+    }
+
+    /// A client can choose elements whose terms add up to 0.
+    #[test]
+    fn a_trim_of_most_elements_raises_the_version_although_the_digest_stays() {
+        use crate::commands::{Access, Call, run};
+        use crate::data::keyspace::Keyspace;
+        use crate::data::value::Value;
+
+        for len in [30, 160, 161, 5000] {
+            let (mut space, mut list) = (Keyspace::default(), List::default());
+            (0..len).for_each(|_| list.push(End::Right, b"x"));
+            list.0.set_digest(list.terms(0..10));
+            space.put(b"l", Value::List(list), 0);
+            let (before, mut call) = (space.version(b"l"), Call::new(0, false, 5));
+            call.begin(&[b"ltrim", b"l", b"0", b"9"]).unwrap();
+            run(&mut Access::Write(&mut space), &mut call, None).unwrap();
+            assert!(space.version(b"l") > before, "{len}");
+        }
     }
 
     #[test]
