@@ -156,6 +156,19 @@ fn the_figure_of_io_threads_has_the_cpu_time_of_the_replicas_thread() {
 }
 
 #[test]
+fn the_figure_of_production_has_a_rate_and_a_tail_of_transactions() {
+    if !root_or_skip("the figure `production`") || !require_tool("redis-check-rdb") {
+        return;
+    }
+    let arguments = ["--variant", "plain", "--only-peer", "--row", "11"];
+    let rows = rows("production", &arguments);
+    assert_eq!(column(&rows, "keys"), [100_000.0]);
+    for name in ["ratio", "p99.9, ms"] {
+        assert!(rows[0][name].as_f64() > Some(0.0), "{rows:?}");
+    }
+}
+
+#[test]
 fn the_figures_of_moving_data_have_rates() {
     if !root_or_skip("the figures `follow`, `archive` and `tools`")
         || !require_tool("redis-check-rdb")
