@@ -22,7 +22,8 @@ pub const CHAINS: u32 = 4;
 pub const FINGERPRINTS: u32 = 5;
 
 /// Release 0.6.0: the log carries the replicas' measurements of their memory, and the memory limit follows those. RESTORE
-/// takes the payloads of later releases, and the setting `read-only` refuses writes.
+/// takes the payloads of later releases, and the setting `read-only` refuses writes. LPOS takes steps only for the elements
+/// that it compares.
 pub const MEASURED: u32 = 6;
 
 /// The highest level that this release knows.

@@ -303,8 +303,11 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     let len = list.len();
     let looked = if most == 0 { len } else { most.min(len) };
-    call.spend(looked)?;
-    call.spend_bytes(looked.saturating_mul(call.words[2].len()))?;
+    let (element, pays_ahead) = (call.words[2], call.level() < level::MEASURED);
+    if pays_ahead {
+        call.spend(looked)?;
+        call.spend_bytes(looked.saturating_mul(element.len()))?;
+    }
     let wanted = match count {
         None => 1,
         Some(0) => usize::MAX,
@@ -312,17 +315,23 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
     };
     let mut skipped = rank.unsigned_abs() - 1;
     let (from, mut found) = (if rank > 0 { End::Left } else { End::Right }, Vec::new());
-    _ = list.search(call.words[2], (from, looked), |at, _, is_equal| {
+    let ended = list.search(element, (from, looked), |at, _, is_equal| {
+        if !pays_ahead
+            && let Err(failure) = call.spend(1).and_then(|()| call.spend_bytes(element.len()))
+        {
+            return ControlFlow::Break(Err(failure));
+        }
         match is_equal {
             true if skipped > 0 => skipped -= 1,
             true => found.push(at),
             false => {}
         }
         match found.len() == wanted {
-            true => ControlFlow::Break(()),
+            true => ControlFlow::Break(Ok(())),
             false => ControlFlow::Continue(()),
         }
     });
+    ended.break_value().transpose()?;
     if count.is_none() {
         return match found.first() {
             Some(at) => call.count(*at),

@@ -8,6 +8,25 @@ use crate::Kv;
 use crate::kv::{KvOp, KvResult, MAX_REDIS_KEY_BYTES, MAX_REDIS_VALUE_BYTES};
 
 #[test]
+fn lpos_takes_the_steps_for_the_whole_list_only_below_level_6() {
+    let mut kv = Kv::default();
+    (0..2000).for_each(|n| _ = ask(&mut kv.space, &format!("rpush l {n}")));
+    for (level, element, steps) in [(5, "9", 2000), (6, "9", 10), (6, "none", 2000)] {
+        let (mut call, words) = (
+            Call::new(0, false, level),
+            [b"lpos", &b"l"[..], element.as_bytes()],
+        );
+        call.begin(&words).unwrap();
+        super::run(&mut super::Access::Write(&mut kv.space), &mut call, None).unwrap();
+        assert!(
+            call.spent().abs_diff(steps) < 50,
+            "{} at level {level}",
+            call.spent()
+        );
+    }
+}
+
+#[test]
 fn a_command_beyond_a_limit_changes_nothing_and_works_with_a_higher_one() {
     let mut kv = Kv::default();
     for n in 0..2000 {

@@ -362,7 +362,8 @@ mod tests {
     /// A client can choose elements whose terms add up to 0.
     #[test]
     fn a_trim_of_most_elements_raises_the_version_although_the_digest_stays() {
-        use crate::commands::{Access, Call, run};
+        use crate::commands::call::Call;
+        use crate::commands::{Access, run};
         use crate::data::keyspace::Keyspace;
         use crate::data::value::Value;
 
@@ -372,7 +373,8 @@ mod tests {
             list.0.set_digest(list.terms(0..10));
             space.put(b"l", Value::List(list), 0);
             let (before, mut call) = (space.version(b"l"), Call::new(0, false, 5));
-            call.begin(&[b"ltrim", b"l", b"0", b"9"]).unwrap();
+            let words: [&[u8]; 4] = [b"ltrim", b"l", b"0", b"9"];
+            call.begin(&words).unwrap();
             run(&mut Access::Write(&mut space), &mut call, None).unwrap();
             assert!(space.version(b"l") > before, "{len}");
         }
