@@ -15,6 +15,7 @@ mod copies;
 mod enums;
 mod equality;
 mod expressions;
+mod fills;
 pub(crate) mod flow;
 mod foreign;
 pub(crate) mod globals;

@@ -383,3 +383,28 @@ fn a_callback_shares_the_stack_with_its_caller() {
         [1, 0, 0]
     );
 }
+
+#[test]
+fn a_branch_stays_that_only_some_numbers_of_a_stack_array_take() {
+    #[program(Xdp, otherwise = 0)]
+    fn it(ctx: &Ctx<Xdp>) -> u32 {
+        let mut table = [1_u64; 8];
+        match *ctx.packet::<u8>(0)? {
+            0 => table[5] = 2,
+            1 => table[6] = 3,
+            2 => table[7] = 4,
+            _ => {}
+        }
+        for index in 0..8 {
+            match table[index] {
+                2 => return 20,
+                3 => return 30,
+                4 => return 40,
+                _ => {}
+            }
+        }
+        10
+    }
+    let found = verdicts(it().unwrap(), [&[0], &[1], &[2], &[3]]);
+    assert_eq!(found, [20, 30, 40, 10]);
+}

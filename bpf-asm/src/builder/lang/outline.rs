@@ -476,6 +476,9 @@ impl Writer<'_> {
         let base = Base::Reg(body.arguments[1]);
         let (entry, over) = (body.block(), body.coldly(|| body.block()));
         body.begin(entry);
+        // This branch is never taken. Linux 6.1 can't trace the index back through the call, and so takes all of the caller's
+        // numbers to have decided it. Otherwise it would forget those that decide later branches, if it ends this path early.
+        branch_on(body, body.arguments[0], (JumpOp::Lt, 0), over);
         // The verifier assumes more calls after one that returns 1.
         branch_on(
             body,

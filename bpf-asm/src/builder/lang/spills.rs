@@ -40,6 +40,7 @@ impl Writer<'_> {
     pub(super) fn avoid_spills(&self) {
         let (body, pointers) = (self.body, self.pointer_targets());
         let buffers = self.written_at_unknown_offsets(&pointers);
+        self.hide_fills(&pointers, &buffers);
         if buffers.is_empty() {
             return;
         }
