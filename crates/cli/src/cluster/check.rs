@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use anyhow::Result;
 use electrode_redis_machine::settings::catalog::LIMITS;
@@ -156,8 +157,19 @@ pub(super) fn refuse_unconfirmed_loss(
     shards: &Shards,
     leaving: impl IntoIterator<Item = Shard>,
 ) -> Result<(), Failure> {
+    /// A shard that is between two views, or answers late, shows no such report. One that stays down may still leave.
+    const PATIENCE: Duration = Duration::from_secs(10);
+    let began = Instant::now();
     let reports = leaving.into_iter().filter_map(|shard| {
-        let health = Health::of(&ask(&shards.config.of_shard(shard)?, listing::TIMEOUT));
+        let config = shards.config.of_shard(shard)?;
+        let health = loop {
+            let health = Health::of(&ask(&config, listing::TIMEOUT));
+            let is_late = began.elapsed() >= PATIENCE.min(shards.timeout);
+            if health.serves() || shards.idle.contains(&shard) || is_late {
+                break health;
+            }
+            sleep(RETRY);
+        };
         (health.serves() && !health.is_healthy())
             .then(|| format!("shard {shard} can't leave before its loss is confirmed: {health}"))
     });

@@ -214,6 +214,17 @@ fn a_shard_stays_until_its_loss_is_confirmed() {
         let line = ["cluster", action, "2", "--timeout=120"];
         expect(&machines.lab, &line, 1, "electrode confirm-loss");
     }
+    // The shard doesn't answer just when the command first asks it.
+    let reports = wait_for("shard 2", || {
+        Some(machines.reports(2)).filter(|it| it.len() == 3)
+    });
+    let signal_all = |which| reports.iter().for_each(|it| signal(it.pid, which));
+    signal_all(Signal::SIGSTOP);
+    let mut drain = Background::start(&machines.lab, &["cluster", "drain", "2", "--timeout=120"]);
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    signal_all(Signal::SIGCONT);
+    drain.expect_end(1, "electrode confirm-loss");
+    machines.run("wait-normal --all", "");
     machines.run("confirm-loss", "shard 2: confirmed");
     machines.run("cluster remove 2", "has 2 shards");
 }
