@@ -19,7 +19,7 @@ macro_rules! sources {
 /// The words in the language's source, so that no list of helpers here can miss a new one.
 fn words_of_the_language() -> BTreeSet<String> {
     let sources = sources! {
-        accesses actions bridge callbacks callee checksums chunks copies enums equality expressions flow foreign globals helpers
+        accesses actions bridge callbacks callee checksums chunks copies enums equality expressions fills flow foreign globals helpers
         hiding hooks indexes invocations iterators kfuncs log log_reader loops maps methods numbers open outline packets parts
         patterns places records references reloads rivals shadow slices special_maps spills stack sums text timers tree
         types value writer
