@@ -158,13 +158,13 @@ pub(super) fn refuse_unconfirmed_loss(
     leaving: impl IntoIterator<Item = Shard>,
 ) -> Result<(), Failure> {
     /// A shard that is between two views, or answers late, shows no such report. One that stays down may still leave.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
     let began = Instant::now();
     let reports = leaving.into_iter().filter_map(|shard| {
         let config = shards.config.of_shard(shard)?;
         let health = loop {
             let health = Health::of(&ask(&config, listing::TIMEOUT));
-            let is_late = began.elapsed() >= PATIENCE.min(shards.timeout);
+            let is_late = began.elapsed() >= STATUS_TIMEOUT.min(shards.timeout);
             if health.serves() || shards.idle.contains(&shard) || is_late {
                 break health;
             }

@@ -132,9 +132,10 @@ impl Defragmenter {
     fn begin_slice(&mut self, change: u64) -> u64 {
         let has_changed = std::mem::replace(&mut self.change, change) != change;
         let is_busy = std::mem::take(&mut self.polls) > IDLE_POLLS || has_changed;
-        match is_busy && !self.is_needed {
-            true => BUSY_SLICE,
-            false => SLICE,
+        if is_busy && !self.is_needed {
+            BUSY_SLICE
+        } else {
+            SLICE
         }
     }
 
