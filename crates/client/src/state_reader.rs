@@ -237,7 +237,7 @@ impl StateReader {
     }
 }
 
-/// No more pieces than fill the link. The replica serves all requests that wait in one step, and its clients wait meanwhile.
+/// No more pieces than fill the link. More would only keep the replica busy, which slows its clients.
 fn ahead_on_stream(round_trip: Duration) -> u128 {
     let (least, most) = AHEAD_ON_STREAM;
     (round_trip.as_nanos() / PIECE_TIME.as_nanos()).clamp(least, most)

@@ -9,6 +9,7 @@ mod addresses;
 mod admitted;
 mod answers;
 mod backoff;
+mod chunks;
 mod copies;
 mod delegation;
 mod effects;
@@ -140,6 +141,7 @@ pub struct Driver<'m> {
     gate: Option<Gate>,
     /// Datagrams that came while the gate was closed, oldest first.
     held: VecDeque<Received>,
+    chunks: chunks::Chunks,
     /// More of the log may be durable than the core was told.
     disk_rang: bool,
     /// So many further turns only execute ops, unless one of them makes progress (protocol.md, rule 38).
@@ -232,6 +234,7 @@ impl<'m> Driver<'m> {
             effects: VecDeque::new(),
             gate: None,
             held: VecDeque::new(),
+            chunks: chunks::Chunks::default(),
             disk_rang: false,
             executing_turns: 0,
             fresh: Vec::new(),
@@ -282,6 +285,9 @@ impl<'m> Driver<'m> {
             // core sees the datagram.
             self.ring_left = self.drain_ring(system)?;
             self.give_arriving(system);
+            if round == 1 {
+                self.take_waiting_chunks(system)?;
+            }
             self.take_datagrams(system, received)?;
             self.look_at_addresses(system);
             if self.disk_rang && self.gate.is_none() {

@@ -129,6 +129,9 @@ impl Driver<'_> {
             self.hold(system, gate, received);
             return Ok(());
         }
+        let Some(received) = self.chunks.admit(received) else {
+            return Ok(());
+        };
         if !system.reaches(self, &received) {
             return Ok(());
         }

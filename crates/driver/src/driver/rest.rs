@@ -40,7 +40,7 @@ impl Driver<'_> {
         }
         let tick = self.core.deadline();
         let mut until = self.door.deadline().map_or(tick, |door| door.min(tick));
-        let mut restless = self.busy_poll || self.ring_left;
+        let mut restless = self.busy_poll || self.ring_left || self.chunks.are_waiting();
         if let Some(host) = system.host() {
             let backup = self.armed == Some(Armed::Backup);
             let flowing = now < self.last_stored.plus(RING_IDLE);

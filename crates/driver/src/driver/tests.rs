@@ -5,10 +5,11 @@ mod paper;
 
 use electrode_vr::message::{Commit, PrepareOk, StartViewChange};
 use electrode_vr::{
-    ClientId, Entry, LifeSign, Message, OpNumber, Prepare, ReplicaId, RequestNumber, Token,
-    UnixTime, View,
+    ClientId, Entry, LifeSign, Message, Nonce, OpNumber, Prepare, ReplicaId, RequestNumber, Token,
+    UnixTime, View, Wish,
 };
 
+use super::chunks::{CHUNKS_PER_TURN, WAITING_CHUNKS};
 use super::{Armed, BATCH, Driver, HEARD, MS, Ready, Rest};
 use crate::{Received, Stopped};
 use electrode_wire::Question;
@@ -321,4 +322,39 @@ fn a_kernel_that_makes_no_copies_is_noticed_and_tried_again_beside_plain_sends()
     (paper.copying, paper.interface_changed) = (true, true);
     let back = pass(&mut paper, 400);
     assert_eq!((of(&back, "bypassed", ""), of(&back, "again", "")), (0, 1));
+}
+
+#[test]
+fn requests_for_chunks_are_spread_over_turns_and_other_requests_pass_them() {
+    let (mut driver, mut paper) = begin(0, false);
+    let piece = |number| Received::Request {
+        question: Question {
+            client: ClientId::GROUP,
+            token: Token(7),
+            request: RequestNumber(number),
+        },
+        op: Wish::Piece {
+            reader: Nonce(1),
+            offset: number,
+            count: 1,
+            of: None,
+        }
+        .encode()
+        .into(),
+    };
+    paper.inbox.extend((1..=1000).map(piece));
+    paper.inbox.push(request(1));
+    turn(&mut driver, &mut paper).unwrap();
+    let per_turn = u64::from(CHUNKS_PER_TURN);
+    assert_eq!(driver.counts().requests, per_turn + 1);
+    let now = paper.clock;
+    while driver.rest(&mut paper, now) == Rest::Restless {
+        let before = driver.counts().requests;
+        driver.turn(&mut paper, Ready::default()).unwrap();
+        assert_eq!(driver.counts().requests, before + per_turn);
+    }
+    assert_eq!(
+        driver.counts().requests,
+        per_turn + 1 + WAITING_CHUNKS as u64
+    );
 }
