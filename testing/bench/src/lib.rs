@@ -1,14 +1,11 @@
 //! Benchmarks: real groups in different settings, measured alternately in one run, as a table. They
 //! assert nothing about time. Run by `cargo xtask bench NAME`.
 
-mod etcd;
-mod grpc;
 mod loss;
 mod measured;
 mod network;
 mod paper;
 mod peers;
-mod requests;
 mod store;
 mod table;
 
@@ -51,11 +48,8 @@ const FIGURES: &[(&str, Measure)] = &[
     ("pauses", store::production::faults::measure),
     ("production", store::production::measure),
     ("reads", store::reads::measure),
-    ("requests", requests::measure),
     ("resync", store::resync::measure),
-    ("skewed", store::skewed::measure),
     ("spec", store::spec::measure),
-    ("store", store::measure),
     ("threads", store::production::threads::measure),
     ("tools", store::moving::measure_tools),
     ("zones", store::zones::measure),
@@ -65,13 +59,11 @@ const FIGURES: &[(&str, Measure)] = &[
 /// production: the manual's set-up beside Valkey; pauses: how long its writes wait when a replica stalls or dies;
 /// threads: CPU time of the replica's thread with and without I/O threads, beside Valkey;
 /// zones: values of 64 bytes to 1 MB over links with delay and loss, beside Valkey or Redis;
-/// store: Redis's protocol without delay, beside Valkey or Redis with two replicas and beside etcd;
 /// reads: GET at a backup with a lease, beside a replica of Valkey, and what leases cost writes;
 /// spec: Redis's public benchmark suites beside Valkey; it needs --suites, and memtier_benchmark in PATH;
-/// commands: CPU time of every command on values of two sizes, beside Valkey; skewed: latency of mixed commands in an open loop;
+/// commands: CPU time of every command on values of two sizes, beside Valkey;
 /// gain: rates and the primary's own CPU time, accelerated against plain, with 3 to 7 replicas;
 /// paper: the Electrode paper's evaluation, with a plot; also on real hosts;
-/// requests: one client's puts and gets, answered by the kernels alone, beside a group of one;
 /// memory: resident bytes per item, beside Valkey or Redis; limit: peak memory under a limit; amplification: bytes written to disk;
 /// loss: values of 20 kB while 5 % and 10 % of all packets are lost;
 /// links: writes over narrow and long links, and how soon a backup that was away catches up;
@@ -83,11 +75,10 @@ pub(crate) struct Options {
     /// which figure
     #[argh(positional)]
     name: String,
-    /// how long each setting is measured, each time (default: 2 for spec and zones, 60 for skewed, 1 for paper and requests,
-    /// otherwise 5)
+    /// how long each setting is measured, each time (default: 2 for spec and zones, 1 for paper, otherwise 5)
     #[argh(option)]
     seconds: Option<u64>,
-    /// how often each setting is measured (default: 5 for requests, otherwise 3)
+    /// how often each setting is measured (default: mostly 3)
     #[argh(option)]
     rounds: Option<usize>,
     /// resync, tools, amplification, cluster, memory --variant applications: mebibytes of values; limit: the limit (default 1024)
@@ -96,7 +87,7 @@ pub(crate) struct Options {
     /// limit: in disk mode
     #[argh(switch)]
     on_disk: bool,
-    /// store, paper, zones, memory, limit, resync, follow, archive, cluster, commands, links, reads, gain: measure only this row, counted from 1; may be repeated
+    /// production, threads, paper, zones, memory, limit, resync, follow, archive, cluster, commands, links, reads, gain: measure only this row, counted from 1; may be repeated
     #[argh(option)]
     row: Vec<usize>,
     /// for `production` only this variant: plain, tls, five or slow-disks (repeatable); for `memory`: applications; for `spec`: production

@@ -25,19 +25,6 @@ fn column<'a>(rows: &'a [Value], name: &str) -> Vec<&'a Value> {
 }
 
 #[test]
-fn the_figure_of_requests_shows_the_kernel_s_replies_only_where_it_gives_them() {
-    if !root_or_skip("the figure `requests`") {
-        return;
-    }
-    let rows = rows("requests", &[]);
-    assert_eq!(rows.len(), 16);
-    for row in &rows {
-        let answered = row["answered by the kernel"].as_f64().unwrap() > 0.0;
-        assert_eq!(answered, row["group"] == "accelerated", "{row}");
-    }
-}
-
-#[test]
 fn the_figure_of_losses_has_a_line_for_each_share() {
     if !root_or_skip("the figure `loss`") {
         return;
@@ -46,20 +33,6 @@ fn the_figure_of_losses_has_a_line_for_each_share() {
     assert_eq!(column(&rows, "lost"), ["none", "5 %", "10 %"]);
     for row in &rows {
         assert!(row["values/s (median)"].as_f64().unwrap() > 0.0, "{row}");
-    }
-}
-
-#[test]
-fn the_figure_of_the_store_has_redis_beside_it() {
-    if !root_or_skip("the figure `store`") {
-        return;
-    }
-    let rows = rows("store", &[]);
-    let redis = require_tool("redis-check-rdb");
-    // Two rows compare Electrode with itself, and one needs etcd.
-    assert!(rows.len() >= if redis { 14 } else { 2 }, "{rows:?}");
-    for row in &rows {
-        assert!(row["ratio"].as_f64().unwrap() > 0.0, "{row}");
     }
 }
 
@@ -119,19 +92,6 @@ fn the_figure_of_zones_delays_both_sides() {
             (1.0..=2600.0).contains(&rows[0][side].as_f64().unwrap()),
             "{rows:?}"
         );
-    }
-}
-
-#[test]
-fn the_figure_of_a_skewed_load_has_latencies_of_both_sides() {
-    if !root_or_skip("the figure `skewed`") || !require_tool("redis-check-rdb") {
-        return;
-    }
-    let rows = rows("skewed", &[]);
-    assert_eq!(column(&rows, "side"), ["Electrode", "peer"]);
-    for row in &rows {
-        let [median, longest] = ["p50, ms", "longest, ms"].map(|name| row[name].as_f64().unwrap());
-        assert!(0.0 < median && median <= longest, "{row}");
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
             follower.ask(0, &format!("REPLICAOF {} {}", master.ip(), master.port()))?;
             lag(servers, follower)?;
         }
-        let load = servers.load_with(Work::Set, (50, pipeline), false, (KEYS, bytes))?;
+        let load = servers.load_with(Work::Set, (50, pipeline), (KEYS, bytes))?;
         thread::sleep(options.seconds(3));
         let rate = load.end()?.rate() * pipeline as f64;
         let lag = follower.map(|it| lag(servers, &it)).transpose()?;

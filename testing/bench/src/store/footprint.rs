@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use electrode_lab::MemoryLimit;
 
-use super::servers::{Servers, Setup, command, peer_version};
+use super::servers::{Servers, Setup, Work, command, peer_version};
 use crate::Options;
 use crate::table::{Cell, Table};
 
@@ -125,9 +125,8 @@ fn cache(mut servers: Servers, mib: u32, bytes: usize) -> Result<Vec<Cell>> {
     let rate = (2 * count) as f64 / begun.elapsed().as_secs_f64();
     let mut peak = most_mib(&servers, "VmHWM:")?;
     let load = servers.load_with(
-        super::Work::Set,
+        Work::Set,
         (8, pipeline),
-        false,
         (count.min((128 << 20) / bytes), bytes),
     )?;
     // The peer's full sync may start over for as long as clients write.

@@ -97,7 +97,7 @@ fn measure_row(options: &Options, row: Row) -> Result<Vec<Cell>> {
         goes_on.store(false, Ordering::Relaxed);
         writes.join().expect("a writer doesn't panic").and(took)
     })?;
-    let load = servers.load_of(connections, false, Work::Set.steps(1, (KEYS, bytes)))?;
+    let load = servers.load_of(connections, Work::Set.steps(1, (KEYS, bytes)))?;
     let (from, length) = (Instant::now() + WARM_UP, options.seconds(8));
     let replies = run_for(load, WARM_UP + length)?;
     let count = replies

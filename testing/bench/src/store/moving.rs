@@ -68,7 +68,7 @@ fn follow(
     ours.write(["FLUSHALL".to_owned()].into_iter(), 1)?;
     let (source, url) = (ours.source()?, format!("redis://{SOURCE}"));
     let _importer = start_until(ours.electrode(&["import", "--follow", &url])?, "following")?;
-    let load = source.load_with(Work::Set, (50, pipeline), false, (WRITTEN, bytes))?;
+    let load = source.load_with(Work::Set, (50, pipeline), (WRITTEN, bytes))?;
     let begun = Instant::now();
     thread::sleep(options.seconds(5));
     let cut_over = |timeout| ours.electrode(&["import", "--cut-over", &url, "--timeout", timeout]);
@@ -147,7 +147,7 @@ pub(crate) fn measure_archive(options: &Options) -> Result<Table> {
             .then(|| start_until(ours.electrode(&["archive", &path])?, "saved a checkpoint"));
         let (archive, load) = (
             archive.transpose()?,
-            ours.load_with(Work::Set, (50, pipeline), false, (WRITTEN, bytes))?,
+            ours.load_with(Work::Set, (50, pipeline), (WRITTEN, bytes))?,
         );
         thread::sleep(options.seconds(3));
         let rate = load.end()?.rate() * pipeline as f64;

@@ -42,7 +42,7 @@ pub(super) fn fill(servers: &Servers, mib: u32) -> Result<()> {
 
 /// The time, and the writes per second meanwhile.
 fn resync(servers: &mut Servers, writers: Option<Work>) -> Result<(Duration, f64)> {
-    let load = writers.map(|work| servers.load_with(work, WRITERS.0, false, WRITERS.1));
+    let load = writers.map(|work| servers.load_with(work, WRITERS.0, WRITERS.1));
     let load = load.transpose()?;
     let begun = Instant::now();
     servers.resync()?;

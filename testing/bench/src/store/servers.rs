@@ -78,8 +78,6 @@ pub(super) enum Work {
     TransactionAndWait,
     /// MULTI, SET of a key that the store didn't have before the round, and EXEC.
     Creation,
-    /// No work but the connection's: no server can answer anything faster.
-    Ping,
 }
 
 impl Work {
@@ -90,7 +88,6 @@ impl Work {
             Work::Eval | Work::EvalAndWait => "EVAL",
             Work::Transaction | Work::TransactionAndWait => "MULTI, INCR, EXEC",
             Work::Creation => "MULTI, SET of a new key, EXEC",
-            Work::Ping => "PING",
         }
     }
 
@@ -143,7 +140,6 @@ impl Work {
                 command(&["EXEC"]),
             ]
             .concat(),
-            (Work::Ping, _) => command(&["PING"]),
         };
         let answer = match self {
             Work::Set | Work::SetAndWait => "+OK\r\n".to_owned(),
@@ -153,7 +149,6 @@ impl Work {
                 format!("+OK\r\n+QUEUED\r\n*1\r\n:{}\r\n", "?".repeat(COUNTER.len()))
             }
             Work::Creation => "+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n".to_owned(),
-            Work::Ping => "+PONG\r\n".to_owned(),
         };
         let (wait, waited) = match self {
             Work::SetAndWait | Work::EvalAndWait | Work::TransactionAndWait => {
@@ -244,15 +239,6 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Starts them, with [`KEYS`] keys. `None`: the peer isn't installed.
-    pub(super) fn start(options: &Options, setup: Setup) -> Result<Option<Servers>> {
-        let servers = match setup {
-            Setup::Peer | Setup::PeerOnDisk | Setup::PeerWithTls => Servers::peer(setup)?,
-            _ => Some(Servers::ours(options, setup)?),
-        };
-        servers.map(|servers| servers.filled(KEYS)).transpose()
-    }
-
     pub(super) fn ours(options: &Options, setup: Setup) -> Result<Servers> {
         Servers::ours_on(Link::Lan, options, setup)
     }
@@ -618,51 +604,32 @@ impl Servers {
         self.processes.downcast_ref().map(Measured::view_changes)
     }
 
-    fn connect(&self, count: usize, spread: bool, steps: Steps) -> Result<Connections> {
+    fn connect(&self, count: usize, steps: Steps) -> Result<Connections> {
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-        let addresses = if spread {
-            &self.addresses[..]
-        } else {
-            &self.addresses[..1]
-        };
+        let primary = self.addresses[0];
         let connect = || {
-            addresses
-                .iter()
-                .cycle()
-                .take(count)
-                .map(TcpStream::connect)
+            (0..count)
+                .map(|_| TcpStream::connect(primary))
                 .collect::<Result<Vec<_>, _>>()
         };
         Connections::new(self.client.in_namespace(connect)??, steps)
     }
 
-    /// Starts so many connections, each with pipelines of so many commands.
-    pub(super) fn load(
-        &self,
-        work: Work,
-        size: (usize, usize),
-        spread: bool,
-        keys: usize,
-    ) -> Result<Load> {
-        self.load_with(work, size, spread, (keys, VALUE_BYTES))
-    }
-
-    /// The same with so many keys, and values of so many bytes.
+    /// Starts so many connections, each with pipelines of so many commands. `values` are the number of keys and a value's bytes.
     pub(super) fn load_with(
         &self,
         work: Work,
         (connections, pipeline): (usize, usize),
-        spread: bool,
         values: (usize, usize),
     ) -> Result<Load> {
-        self.load_of(connections, spread, work.steps(pipeline, values))
+        self.load_of(connections, work.steps(pipeline, values))
     }
 
     /// The same with steps that were made before.
-    pub(super) fn load_of(&self, connections: usize, spread: bool, steps: Steps) -> Result<Load> {
+    pub(super) fn load_of(&self, connections: usize, steps: Steps) -> Result<Load> {
         let mut load = Load::default();
-        load.add(Box::new(self.connect(connections, spread, steps)?))?;
+        load.add(Box::new(self.connect(connections, steps)?))?;
         Ok(load)
     }
 }

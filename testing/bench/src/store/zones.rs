@@ -134,7 +134,7 @@ pub(super) fn measure_sides(
     for round in 0..=rounds {
         for ((servers, ..), (primary, steps, samples)) in sides.iter().zip(&mut all) {
             let before = cpu_time(&[*primary])?;
-            let replies = run_for(servers.load_of(connections, false, steps.clone())?, length)?;
+            let replies = run_for(servers.load_of(connections, steps.clone())?, length)?;
             let micros = cpu_time(&[*primary])?.saturating_sub(before) as f64 / 1000.0;
             if round > 0 {
                 samples.rates.push(replies.rate() * pipeline as f64);
