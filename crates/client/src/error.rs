@@ -87,7 +87,7 @@ pub enum RequestError {
     },
     /// The request was a read, but its operation may change the state; it was not executed.
     #[error(
-        "the operation isn't read-only, or the replica's log names a panic in this read: it was not executed"
+        "the read changed nothing and has no result: either it panicked, as the replica's log then says, or the operation isn't read-only"
     )]
     NotRead,
     /// The client's key doesn't allow the operation; it was not executed.
