@@ -21,7 +21,7 @@ const CLIENTS: u64 = 16;
 /// The next checkpoint may be as many bytes of log away as the state has.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Measure the longest pauses with a large state.
+/// Measure the longest pauses with a large state, and the most CPU time of a replica between two commands.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "large")]
 pub(crate) struct Arguments {
@@ -83,7 +83,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         try_join_all((first..first + 64).map(|number| client.execute(write_page(number)))).await?;
     }
     let load = Load { client, pages };
-    println!("| during | time | writes/s | longest step | p99.9 | slowest reply | view changes |");
+    println!("| during | time | writes/s | most CPU | p99.9 | slowest reply | view changes |");
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
 
     let log = group.directory.path().join("replica-0/log");
