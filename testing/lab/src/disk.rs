@@ -150,6 +150,8 @@ impl Full {
 
 impl Drop for Full {
     fn drop(&mut self) {
+        // A removed file keeps its blocks while another thread's child has it open, and ext4 reuses them only after a commit.
+        let _ = std::fs::File::create(&self.0).and_then(|emptied| emptied.sync_all());
         let _ = std::fs::remove_file(&self.0);
     }
 }
