@@ -69,6 +69,31 @@ fn clients_follow_a_shard_that_is_added_again_and_a_watch_reports_what_it_has_mi
 }
 
 #[test]
+fn a_watch_that_has_kept_up_reports_no_gap_at_the_end_of_a_shard() {
+    let machines = running(&[], 2);
+    let store = machines.store();
+    let mut watch = block_on(store.watch_cluster(KEY)).unwrap();
+    let mut values = (0..).map(|number: u32| number.to_string());
+    // Each round waits for the watch, so a busy machine only makes it longer.
+    let mut keep_up = |rounds| {
+        for value in values.by_ref().take(rounds) {
+            block_on(store.put(KEY, &value)).unwrap();
+            let change = block_on(watch.next()).unwrap();
+            assert_eq!(change.value, Value::String(value.into()));
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+    };
+    keep_up(1);
+    machines.run("cluster drain 1", "8192 of 8192 slots have moved");
+    keep_up(5);
+    machines.run("cluster remove 1", "has 1 shards");
+    wait_until("the end of the shard", || {
+        (0..3).all(|machine| !machines.has_shard(machine, 1))
+    });
+    keep_up(8);
+}
+
+#[test]
 fn a_machine_that_has_missed_the_end_of_a_shard_lets_the_next_one_form() {
     let mut machines = running(&["--durability=disk"], 2);
     machines.stop(2);

@@ -4,11 +4,11 @@
 //! `FROM=100 OPERATOR_SEEDS=20 cargo xtask test machines::operator` runs other seeds.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use electrode::store::{LockOptions, Value};
+use electrode::store::{LockOptions, StoreError, Value};
 use electrode_vr::SplitMix64;
 
 use super::*;
@@ -167,6 +167,7 @@ fn run(seed: u64) {
         is_replacing: false,
     };
     let (done, seen) = (AtomicBool::new(false), Mutex::new(BTreeMap::new()));
+    let has_gap = Arc::new(AtomicBool::new(false));
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&done);
         let writer = scope.spawn(|| {
@@ -184,7 +185,7 @@ fn run(seed: u64) {
             }
             round
         });
-        let watcher = smol::spawn({
+        let mut watcher = smol::spawn({
             let (sender, changes) = std::sync::mpsc::channel();
             scope.spawn(|| {
                 for (key, value) in changes {
@@ -192,10 +193,15 @@ fn run(seed: u64) {
                         u64::from(matches!(value, Value::String(_)));
                 }
             });
+            let has_gap = Arc::clone(&has_gap);
             async move {
                 loop {
-                    let change = watch.next().await.unwrap();
-                    sender.send((change.key, change.value)).unwrap();
+                    match watch.next().await {
+                        Ok(change) => sender.send((change.key, change.value)).unwrap(),
+                        // On a busy machine a shard ends, or a replica loads a checkpoint, before the watch has caught up.
+                        Err(StoreError::Compacted(_)) => has_gap.store(true, Relaxed),
+                        Err(error) => return error,
+                    }
                 }
             }
         });
@@ -205,9 +211,22 @@ fn run(seed: u64) {
         wait_until("a healthy status", || operator.status().1 == Some(0));
         done.store(true, Relaxed);
         let rounds = writer.join().unwrap();
-        wait_until("every change", || {
-            assert!(!watcher.is_finished(), "the watch has failed");
-            seen.lock().unwrap().values().eq(&[rounds; 4])
+        let mut counts = || {
+            assert!(!watcher.is_finished(), "{}", block_on(&mut watcher));
+            seen.lock().unwrap().clone()
+        };
+        wait_until("every change, or the report of a gap", || {
+            let counts = counts();
+            assert!(counts.values().all(|it| *it <= rounds), "{counts:?}");
+            counts.values().eq(&[rounds; 4]) || has_gap.load(Relaxed)
+        });
+        wait_until("a later change in each shard", || {
+            let later = KEYS.map(|key| format!("{key}:later"));
+            for key in &later {
+                block_on(store.put(key, "")).unwrap();
+            }
+            let counts = counts();
+            later.iter().all(|key| counts.contains_key(key.as_bytes()))
         });
     });
     assert!(lock.until().is_some());
