@@ -135,6 +135,8 @@ fn load(servers: Servers, shape: &Shape, mib: u32) -> Result<Loaded> {
         servers.write([setting].into_iter(), 1)?;
         items += items / 2;
     }
+    // A start takes memory that returns soon. It would hide a part of the growth.
+    sleep(SETTLES);
     let before = most_mib(&servers, "VmRSS:")?;
     let mut random = SplitMix64(1);
     let commands = (0..items).flat_map(|number| (shape.commands)(number, &mut random));
