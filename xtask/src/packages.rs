@@ -117,7 +117,7 @@ mod tests {
     fn package(name: &str, on: &str) -> Value {
         json!({
             "name": name, "description": "Words", "license": "MIT",
-            "readme": "README.md", "keywords": ["a"], "categories": ["b"], "rust_version": "1.95",
+            "readme": "README.md", "keywords": ["a"], "categories": ["b"], "rust_version": "1.100",
             "publish": null, "dependencies": [{ "name": on, "kind": null }],
         })
     }

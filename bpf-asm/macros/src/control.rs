@@ -238,12 +238,16 @@ impl Translator {
         let mut arms = Vec::new();
         for arm in &expr.arms {
             arms.push(self.scoped(|this| {
-                let flat = flattened(&arm.pat);
+                let (written, guard) = match &arm.pat {
+                    Pat::Guard(it) => (&*it.pat, Some((it.if_token, &it.guard))),
+                    plain => (plain, None),
+                };
+                let flat = flattened(written);
                 let pattern = this.pattern(&flat)?;
-                let (guard, condition) = match &arm.guard {
+                let (guard, condition) = match guard {
                     Some(_) if has_inner_alternatives(&flat) => {
                         return refuse(
-                            &arm.pat,
+                            written,
                             "before a guard, `|` has to be outermost: `Some(1) | Some(2) if ..`",
                         );
                     }

@@ -442,6 +442,14 @@ impl Translator {
         let (members, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
         let (shadows, trees) = self.exprs(values)?;
         let names = members.iter().map(member_name);
+        // clippy would report `port: port` in the author's code.
+        let fields = members
+            .iter()
+            .zip(&shadows)
+            .map(|(member, shadow)| match member {
+                Member::Named(name) if *name == shadow.to_string() => quote!(#shadow),
+                _ => quote_spanned!(generated(span)=> #member: #shadow),
+            });
         let (rest, base) = match rest {
             Some(rest) => {
                 let Both { shadow, tree } = self.expr(rest)?;
@@ -457,7 +465,7 @@ impl Translator {
             },
         ) = (self.type_slot(span), constructor(path));
         both(
-            quote_spanned!(generated(span)=> #slot.structure(#path { #(#members: #shadows,)* #rest })),
+            quote_spanned!(generated(span)=> #slot.structure(#path { #(#fields,)* #rest })),
             quote!(E::Struct(#ty, #variant, &[#((#names, #trees)),*], #base)),
         )
     }

@@ -6,8 +6,8 @@ use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};
 use syn::spanned::Spanned;
 use syn::{
-    Expr, FnArg, GenericArgument, GenericParam, Ident, ItemFn, PathArguments, Result, ReturnType,
-    Token, Type,
+    Expr, FnArg, GenericArgument, GenericParam, Ident, ItemFn, PathArguments, ReceiverKind, Result,
+    ReturnType, Token, Type,
 };
 
 use crate::translator::{Both, Owner, Translator, generated, internal, refuse};
@@ -59,7 +59,7 @@ fn parse(function: TokenStream) -> Result<ItemFn> {
     }
     let qualifiers = [
         signature.asyncness.to_token_stream(),
-        signature.unsafety.to_token_stream(),
+        signature.safety.to_token_stream(),
         signature.abi.to_token_stream(),
     ];
     if let Some(qualifier) = qualifiers.iter().find(|it| !it.is_empty()) {
@@ -75,7 +75,7 @@ fn parse(function: TokenStream) -> Result<ItemFn> {
 /// Refuses the types that only a coercion makes. The tree doesn't show one, and would find other methods than rustc.
 pub(crate) fn check_declared(ty: &Type) -> Result<()> {
     match ty {
-        Type::BareFn(_) => refuse(ty, "programs call functions by their names only"),
+        Type::FnPtr(_) => refuse(ty, "programs call functions by their names only"),
         Type::Ptr(_) => refuse(ty, "programs have no raw pointers: use a reference"),
         Type::TraitObject(_) => refuse(ty, "programs have no `dyn`: use a generic `#[function]`"),
         Type::Group(it) => check_declared(&it.elem),
@@ -154,6 +154,7 @@ pub(crate) fn program(options: TokenStream, function: TokenStream) -> Result<Tok
         vis,
         sig,
         block,
+        ..
     } = &function;
     let (ident, span) = (&sig.ident, sig.ident.span());
     let (at, internal) = (generated(span), internal(span));
@@ -213,6 +214,7 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
         vis,
         sig,
         block,
+        ..
     } = &function;
     let (ident, span) = (&sig.ident, sig.ident.span());
     let (at, internal) = (generated(span), internal(Span::call_site()));
@@ -221,16 +223,14 @@ pub(crate) fn function(options: TokenStream, function: TokenStream) -> Result<To
     let mut receiver = quote!(Value);
     for input in &sig.inputs {
         match input {
-            FnArg::Receiver(it) if it.colon_token.is_some() => {
-                return refuse(it, "write `self`, `&self` or `&mut self`");
-            }
             FnArg::Receiver(it) => {
                 let number = translator.declare(&Ident::new("self", it.self_token.span));
-                let is_mutable = it.reference.is_none() && it.mutability.is_some();
-                receiver = match (&it.reference, it.mutability) {
-                    (None, _) => quote!(of::<Self>()),
-                    (Some(_), None) => quote!(Shared),
-                    (Some(_), Some(_)) => quote!(Mutable),
+                let is_mutable = it.mutability.is_some();
+                receiver = match it.kind {
+                    ReceiverKind::Value => quote!(of::<Self>()),
+                    ReceiverKind::Reference(_, _, None) => quote!(Shared),
+                    ReceiverKind::Reference(_, _, Some(_)) => quote!(Mutable),
+                    _ => return refuse(it, "write `self`, `&self` or `&mut self`"),
                 };
                 inputs.push(quote!(#it));
                 parameters.push(quote!(P::Bind(#number, #is_mutable, None, &P::Any)));

@@ -167,8 +167,7 @@ impl Translator {
     }
 
     fn closure(&mut self, closure: &ExprClosure) -> Result<Both> {
-        if closure.capture.is_some() || closure.asyncness.is_some() || closure.movability.is_some()
-        {
+        if closure.capture.is_some() || closure.asyncness.is_some() {
             return refuse(
                 closure,
                 "a program's closure runs in place: write it without `move` or `async`",

@@ -5,9 +5,9 @@ use object::elf;
 use super::{Site, UsdtError, arguments};
 
 #[cfg(target_arch = "x86_64")]
-const MACHINE: u16 = elf::EM_X86_64;
+const MACHINE: u16 = elf::EM_X86_64.0;
 #[cfg(target_arch = "aarch64")]
-const MACHINE: u16 = elf::EM_AARCH64;
+const MACHINE: u16 = elf::EM_AARCH64.0;
 /// The owner and the type of a probe's note.
 const NOTE: (&[u8], u64) = (b"stapsdt\0", 3);
 
@@ -38,7 +38,7 @@ fn content<'d>(file: &'d [u8], section: &[u8]) -> Option<&'d [u8]> {
 fn file_offset(segments: &[&[u8]], address: u64) -> Option<u64> {
     segments.iter().find_map(|segment| {
         let distance = address.checked_sub(number(segment, 16, 8)?)?;
-        let is_loaded = number(segment, 0, 4)? == u64::from(elf::PT_LOAD);
+        let is_loaded = number(segment, 0, 4)? == u64::from(elf::PT_LOAD.0);
         let offset = number(segment, 8, 8)?.checked_add(distance)?;
         (is_loaded && distance < number(segment, 32, 8)?).then_some(offset)
     })
@@ -46,7 +46,7 @@ fn file_offset(segments: &[&[u8]], address: u64) -> Option<u64> {
 
 /// Every site, with the provider and the name of its probe.
 pub(super) fn read(file: &[u8]) -> Result<Vec<(String, Site)>, UsdtError> {
-    let is_linked = [elf::ET_EXEC, elf::ET_DYN].map(|it| Some(it.into()));
+    let is_linked = [elf::ET_EXEC, elf::ET_DYN].map(|it| Some(it.0.into()));
     if !file.starts_with(b"\x7fELF\x02\x01")
         || !is_linked.contains(&number(file, 16, 2))
         || number(file, 18, 2) != Some(MACHINE.into())

@@ -215,8 +215,10 @@ impl Case {
                 );
             }
             let words: Vec<u64> = out
-                .chunks_exact(8)
-                .map(|bytes| u64::from_le_bytes(bytes.try_into().unwrap()))
+                .as_chunks()
+                .0
+                .iter()
+                .map(|bytes| u64::from_le_bytes(*bytes))
                 .collect();
             assert_eq!(
                 words[..variables],

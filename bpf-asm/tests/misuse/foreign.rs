@@ -110,6 +110,7 @@ const MISUSES: &[(Row, Misuse)] = &[
     (
         row!("the inner function's ret with the outer's variable"),
         |o, g| {
+            #[expect(clippy::clone_on_copy, reason = "the row is about `clone`")]
             g.ret(Val::<u32>::clone(&o.number));
         },
     ),

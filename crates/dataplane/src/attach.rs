@@ -3,23 +3,23 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use aya::maps::{Map, MapData, PerCpuArray, ProgramArray, RingBuf};
 use aya::programs::links::FdLink;
-use aya::programs::tc::{SchedClassifierLink, TcAttachOptions};
+use aya::programs::tc::{SchedClassifierLink, TcAttach};
 use aya::programs::{
     LinkOrder, Program, ProgramError, ProgramInfo, SchedClassifier, TcAttachType, TestRun,
     TestRunOptions, Xdp, XdpMode,
 };
-use aya::{Ebpf, EbpfError, EbpfLoader};
+use aya::{Ebpf, EbpfError};
 use bpf_asm::{object, verifier};
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::programs;
 
 use crate::filter::Filter;
+use crate::link::Link;
 use crate::memory::Maps;
 use crate::probe::{self, Foreign};
 use crate::{Attachment, Hook, Programs, Ran, Requests, Size, missing_capabilities, uninterrupted};
@@ -105,22 +105,10 @@ pub enum AttachError {
     },
 }
 
-/// Creates an object's maps, and loads no program yet.
-pub(crate) fn with_maps(object: &[u8]) -> Result<Ebpf, EbpfError> {
-    // Each new loader parses the kernel's BTF, which has megabytes. Our objects don't refer to it.
-    static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(|| {
-        let mut loader = EbpfLoader::new();
-        loader.btf(None);
-        Mutex::new(loader)
-    });
-    let mut loader = LOADER.lock().unwrap_or_else(PoisonError::into_inner);
-    loader.load(object)
-}
-
 /// Loads a program of a few instructions in place of the one with this name. It has the newest
 /// instruction that the real programs use.
 pub(crate) fn check_kernel(name: &'static str) -> Result<(), AttachError> {
-    let mut ebpf = with_maps(&probe::minimal().map_err(AttachError::Build)?).map_err(from_ebpf)?;
+    let mut ebpf = Ebpf::load(&probe::minimal().map_err(AttachError::Build)?).map_err(from_ebpf)?;
     ebpf.programs_mut()
         .try_for_each(|(_, program)| load(name, program))
 }
@@ -172,7 +160,7 @@ impl Loaded {
         object: &[u8],
         address: SocketAddr,
     ) -> Result<Loaded, AttachError> {
-        let mut ebpf = with_maps(object).map_err(from_ebpf)?;
+        let mut ebpf = Ebpf::load(object).map_err(from_ebpf)?;
         load_together(&mut ebpf, requests.names(programs).collect())?;
         let jumps = if programs.prepare || programs.prepare_ok {
             let map = take(&mut ebpf, "programs")?;
@@ -343,13 +331,10 @@ impl Loaded {
             interface: name(),
             reason: chain(&error),
         };
-        let (attached, hook) = match program.attach_to_if_index(interface, XdpMode::Driver) {
+        let (attached, hook) = match program.attach(interface, XdpMode::Driver) {
             Err(error) if allow_generic && !is_occupied(&error) => {
                 tracing::warn!(%error, interface = name(), "no native XDP; using generic XDP, which is slower");
-                (
-                    program.attach_to_if_index(interface, XdpMode::Skb),
-                    Hook::Generic,
-                )
+                (program.attach(interface, XdpMode::Skb), Hook::Generic)
             }
             attached => (attached, Hook::Native),
         };
@@ -372,8 +357,11 @@ impl Loaded {
     ) -> Result<(TcLink, Hook), AttachError> {
         let program: &mut SchedClassifier = program_of(&mut self.ebpf, name)?;
         // Ours pass on all that isn't theirs, and a program in front of them might not.
-        let order = TcAttachOptions::TcxOrder(LinkOrder::first());
-        let id = program.attach_with_options(interface, direction, order);
+        let first = TcAttach::Tcx {
+            attach_type: direction,
+            order: LinkOrder::first(),
+        };
+        let id = program.attach(Link::named(interface)?.index, first);
         match id.and_then(|id| program.take_link(id)) {
             Ok(link) => Ok((TcLink::Tcx { _link: link }, Hook::Tcx)),
             // Kernels before 6.6 don't know TCX links.

@@ -6,16 +6,17 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use aya::Ebpf;
 use aya::maps::{MapData, ProgramArray};
 use aya::programs::links::Link as _;
-use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
+use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttach, TcHandle};
 use aya::programs::{ProgramFd, SchedClassifier, TcAttachType};
 use bpf_asm::builder::{self, ProgArray, TC_ACT_UNSPEC};
 use bpf_asm::object::Object;
 use electrode_vr::SplitMix64;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::errno::Errno;
 use nix::libc;
+use nix::libc::NETLINK_ROUTE;
 
 use crate::attach::{self, AttachError, chain};
 use crate::link::Link;
@@ -48,10 +49,7 @@ fn handle_of(address: SocketAddr, program: &str) -> u32 {
 
 /// The priority and the handle of each filter. The layout is that of `struct tcmsg`.
 fn filters(interface: u32, direction: TcAttachType) -> io::Result<Vec<(u16, u32)>> {
-    let parent: u32 = match direction {
-        TcAttachType::Ingress => 0xffff_fff2,
-        _ => 0xffff_fff3,
-    };
+    let parent = TcHandle::from(direction).into();
     let body = [0, interface, 0, parent, 0].map(u32::to_ne_bytes);
     let netlink = Netlink::open(NETLINK_ROUTE, &[])?;
     let replies = netlink.request(libc::RTM_GETTFILTER, DUMP, body.as_flattened())?;
@@ -99,19 +97,19 @@ impl Filter {
             interface: interface.to_owned(),
             reason: chain(error),
         };
-        let mut ebpf = attach::with_maps(&object()?).map_err(attach::from_ebpf)?;
+        let mut ebpf = Ebpf::load(&object()?).map_err(attach::from_ebpf)?;
         (ebpf.programs_mut()).try_for_each(|(_, filter)| attach::load(name, filter))?;
         let next = ProgramArray::try_from(attach::take(&mut ebpf, NEXT)?);
         let mut next = next.map_err(attach::from_map)?;
         next.set(0, program, 0).map_err(attach::from_map)?;
-        match tc::qdisc_add_clsact(interface) {
+        let (handle, index) = (handle_of(address, name), Link::named(interface)?.index);
+        match tc::qdisc_add_clsact(index) {
             Ok(()) => {}
             // All filters share the qdisc.
             Err(tc::TcError::NetlinkError(error))
                 if error.raw_os_error() == Some(Errno::EEXIST as i32) => {}
             Err(error) => return Err(refused(&error)),
         }
-        let (handle, index) = (handle_of(address, name), Link::named(interface)?.index);
         if direction == TcAttachType::Egress {
             check_qdisc(interface)?;
         }
@@ -121,7 +119,7 @@ impl Filter {
             if other.1 != handle && other != EARLIER {
                 first = first.min(priority);
             } else if let Ok(left) =
-                SchedClassifierLink::attached(interface, direction, priority, its_handle, None)
+                SchedClassifierLink::attached(index, direction.into(), priority, its_handle, None)
             {
                 // If it stays, it is harmless, or attaching fails.
                 let _ = left.detach();
@@ -134,7 +132,8 @@ impl Filter {
                 handle: handle.into(),
                 ..NlOptions::default()
             };
-            filter.attach_with_options(interface, direction, TcAttachOptions::Netlink(options))
+            let parent = direction.into();
+            filter.attach(index, TcAttach::Netlink { parent, options })
         };
         // Of one priority the newest runs first, but the filters there may be of another kind.
         let id = attach_at(first)
@@ -163,7 +162,6 @@ mod tests {
     use std::net::UdpSocket;
     use std::time::Duration;
 
-    use aya::Ebpf;
     use bpf_asm::builder::{TC_ACT_OK, TC_ACT_SHOT};
     use electrode_lab::{Lab, wait_until};
     use electrode_testkit::require_root;
@@ -191,12 +189,13 @@ mod tests {
     fn accept(priority: u16, handle: u32) {
         let mut ebpf = with_verdict(TC_ACT_OK);
         let program: &mut SchedClassifier = attach::program_of(&mut ebpf, "test").unwrap();
-        let options = TcAttachOptions::Netlink(NlOptions {
+        let options = NlOptions {
             priority,
             handle: handle.into(),
             ..NlOptions::default()
-        });
-        let id = program.attach_with_options("lo", TcAttachType::Ingress, options);
+        };
+        let parent = TcAttachType::Ingress.into();
+        let id = program.attach(c"lo", TcAttach::Netlink { parent, options });
         std::mem::forget(program.take_link(id.unwrap()).unwrap());
     }
 

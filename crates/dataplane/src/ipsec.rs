@@ -9,7 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
 
-use netlink_sys::protocols::NETLINK_XFRM;
+use nix::libc::NETLINK_XFRM;
 use nix::libc::{AF_INET, AF_INET6, IPPROTO_UDP};
 use rustix::io::Errno;
 

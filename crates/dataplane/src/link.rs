@@ -5,8 +5,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::ifaddrs::getifaddrs;
+use nix::libc::NETLINK_ROUTE;
 
 use crate::neighbours::{Neighbours, interface_index, interface_name};
 use crate::netlink::Netlink;

@@ -11,8 +11,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::BorrowedFd;
 
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
+use nix::libc::NETLINK_ROUTE;
 
 use crate::netlink::{self, Netlink};
 use crate::rtnetlink::{LinkEntry, Mac, NeighbourEntry, Route};

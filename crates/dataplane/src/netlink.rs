@@ -38,14 +38,14 @@ pub(crate) struct Netlink {
 
 impl Netlink {
     /// Connects, and subscribes to these multicast groups.
-    pub(crate) fn open(protocol: isize, groups: &[u32]) -> io::Result<Netlink> {
-        let mut notifications = Socket::new(protocol)?;
+    pub(crate) fn open(protocol: i32, groups: &[u32]) -> io::Result<Netlink> {
+        let notifications = Socket::new(protocol)?;
         notifications.bind_auto()?;
         for group in groups {
             notifications.add_membership(*group)?;
         }
-        notifications.set_non_blocking(true)?;
-        let mut requests = Socket::new(protocol)?;
+        notifications.set_nonblocking(true)?;
+        let requests = Socket::new(protocol)?;
         requests.bind_auto()?;
         requests.connect(&netlink_sys::SocketAddr::new(0, 0))?;
         Ok(Netlink {

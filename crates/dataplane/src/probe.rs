@@ -15,7 +15,7 @@ use bpf_asm::insn::Reg;
 use bpf_asm::object::Object;
 use bpf_asm::program::{MapDef, MapType, Program, ProgramKind};
 
-use crate::attach::{chain, is_forbidden, with_maps};
+use crate::attach::{chain, is_forbidden};
 use crate::memory::Pages;
 use crate::uninterrupted;
 
@@ -324,7 +324,7 @@ fn object(
 /// Loads the program of such an [`object`].
 fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Result<Ebpf, Refusal> {
     let object = object(kind, maps, code).map_err(Refusal::Because)?;
-    let mut ebpf = with_maps(&object).map_err(|error| from_ebpf(&error))?;
+    let mut ebpf = Ebpf::load(&object).map_err(|error| from_ebpf(&error))?;
     let program = ebpf.program_mut(PROGRAM).ok_or(Refusal::Forbidden)?;
     match kind {
         ProgramKind::Classifier => {

@@ -232,7 +232,7 @@ impl Route {
 #[cfg(test)]
 mod tests {
     use electrode_lab::Lab;
-    use netlink_sys::protocols::NETLINK_ROUTE;
+    use nix::libc::NETLINK_ROUTE;
 
     use super::*;
 

@@ -181,7 +181,7 @@ fn manifest_line(line: &str) -> Option<(&str, u64, &str)> {
         words.next()?.parse().ok()?,
         words.skip_while(|it| *it != "type").nth(1)?,
     );
-    Some((name.trim_matches('"'), seq, kind)).filter(|_| !name.contains('/'))
+    (!name.contains('/')).then_some((name.trim_matches('"'), seq, kind))
 }
 
 /// The data at the end of these files, in a temporary RDB file. The summary says what that lacks.

@@ -29,7 +29,7 @@ pub(crate) struct Committed(pub(crate) OpNumber, pub(crate) Digest);
 
 /// The write in a record, and what it says to be committed.
 pub(crate) fn read_write(record: &Record<'_>) -> Option<(Write, Option<Committed>)> {
-    let payload = Some(record.payload).filter(|_| record.kind == Kind::Write as u8)?;
+    let payload = (record.kind == Kind::Write as u8).then_some(record.payload)?;
     let (write, rest) = postcard::take_from_bytes(payload).ok()?;
     if let Ok((Committed(..), view)) = postcard::from_bytes(rest) {
         return Some((Write::Dirty(view), None));

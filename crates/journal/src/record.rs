@@ -12,9 +12,11 @@
 //! are never taken for a record of this one. The front and the check are the same in every version,
 //! but for long records of version 4: there SipHash takes the XXH3 of the payload. A file's first record is short.
 
+use std::convert::Infallible;
 use std::hash::Hasher as _;
 
 use electrode_vr::rules::{Rule, kept};
+use postcard::{DecodeError, DeserializerError, UnexpectedEnd};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use siphasher::sip::SipHasher24;
@@ -28,6 +30,9 @@ const MAGIC: u32 = 0x474f_4c45;
 pub(crate) const FRONT_BYTES: usize = 32;
 /// Records begin at multiples of this many bytes.
 pub(crate) const ALIGNMENT: usize = 8;
+/// postcard's error for bytes that end inside a value.
+pub(crate) const CUT_SHORT: DeserializerError<UnexpectedEnd, Infallible> =
+    DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd));
 /// A record is long with more bytes of payload than this.
 const LONG_BYTES: usize = 256;
 /// The key is fixed: the check finds damage, not forgery.
@@ -99,7 +104,7 @@ pub(crate) fn encode_in(
 ) {
     let start = out.len();
     out.extend_from_slice(&[0; FRONT_BYTES]);
-    *out = postcard::to_extend(payload, std::mem::take(out)).expect("memory takes any record");
+    postcard::to_extend(payload, out).expect("memory takes any record");
     seal((version, kind), number, offset, synced, out, start);
 }
 
@@ -206,9 +211,7 @@ pub(crate) fn is_unfinished<T: DeserializeOwned>(rest: &[u8]) -> bool {
         Ok((_, padding)) => {
             (payload.len() - padding.len()) as u64 == length && padded(length) > rest.len() as u64
         }
-        Err(error) => {
-            error == postcard::Error::DeserializeUnexpectedEnd && length > payload.len() as u64
-        }
+        Err(error) => error == CUT_SHORT && length > payload.len() as u64,
     };
     is_payload_cut && word(16) == 0
 }

@@ -115,11 +115,9 @@ impl<F: Files> SavedWriter<F> {
     /// As the file system says.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         self.piece.extend(bytes);
-        let pieces = self.piece.chunks_exact(PIECE as usize);
-        let whole = self.piece.len() - pieces.remainder().len();
-        pieces
-            .into_iter()
-            .try_for_each(|piece| self.writer.put(piece))?;
+        let (pieces, rest) = self.piece.as_chunks::<{ PIECE as usize }>();
+        let whole = self.piece.len() - rest.len();
+        pieces.iter().try_for_each(|piece| self.writer.put(piece))?;
         self.piece.drain(..whole);
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! Loads the lab's own programs, and attaches them to interfaces in its namespaces.
 
+use std::ffi::CString;
 use std::fmt::Display;
-use std::sync::{LazyLock, Mutex, PoisonError};
 
-use aya::programs::tc::{TcAttachOptions, TcAttachType};
+use aya::Ebpf;
+use aya::programs::tc::{TcAttach, TcAttachType};
 use aya::programs::xdp::XdpMode;
 use aya::programs::{LinkOrder, ProgramError, SchedClassifier, Xdp};
-use aya::{Ebpf, EbpfLoader};
 use bpf_asm::asm::Assembler;
 use bpf_asm::insn::Reg;
 use bpf_asm::object::{self, Linked, Object};
@@ -17,13 +17,6 @@ use crate::{LabError, namespace};
 
 /// Verdict of XDP programs: pass the packet to the network stack.
 const XDP_PASS: i32 = 2;
-
-/// Each new loader parses the kernel's BTF, which has megabytes. These programs don't refer to it.
-static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(|| {
-    let mut loader = EbpfLoader::new();
-    loader.btf(None);
-    Mutex::new(loader)
-});
 
 /// A loaded program. Dropping it detaches it everywhere.
 #[derive(Debug)]
@@ -48,9 +41,7 @@ impl Loaded {
             .program(program)
             .to_elf()
             .map_err(refused(&loading))?;
-        let loader = LOADER.lock();
-        let loaded = loader.unwrap_or_else(PoisonError::into_inner).load(&elf);
-        let mut ebpf = loaded.map_err(refused(&loading))?;
+        let mut ebpf = Ebpf::load(&elf).map_err(refused(&loading))?;
         match kind {
             ProgramKind::Xdp | ProgramKind::XdpFrags => {
                 find::<Xdp>(&mut ebpf, &name)?
@@ -76,6 +67,7 @@ impl Loaded {
     /// egress.
     pub(crate) fn attach(&mut self, namespace: &str, interface: &str) -> Result<(), LabError> {
         let attaching = format!("attaching the program {} to {interface}", self.name);
+        let interface = &CString::new(interface).map_err(refused(&attaching))?;
         namespace::run(namespace, || match self.kind {
             ProgramKind::Xdp | ProgramKind::XdpFrags => find::<Xdp>(&mut self.ebpf, &self.name)?
                 .attach(interface, XdpMode::Driver)
@@ -86,16 +78,20 @@ impl Loaded {
                 let _ = aya::programs::tc::qdisc_add_clsact(interface);
                 let program = find::<SchedClassifier>(&mut self.ebpf, &self.name)?;
                 // It comes before existing programs, as another software's filter might.
-                let first = TcAttachOptions::TcxOrder(LinkOrder::first());
-                let filter = TcAttachOptions::Netlink(aya::programs::tc::NlOptions {
-                    priority: 1,
-                    ..Default::default()
-                });
+                let first = TcAttach::Tcx {
+                    attach_type: TcAttachType::Egress,
+                    order: LinkOrder::first(),
+                };
+                let filter = TcAttach::Netlink {
+                    parent: TcAttachType::Egress.into(),
+                    options: aya::programs::tc::NlOptions {
+                        priority: 1,
+                        ..Default::default()
+                    },
+                };
                 program
-                    .attach_with_options(interface, TcAttachType::Egress, first)
-                    .or_else(|_| {
-                        program.attach_with_options(interface, TcAttachType::Egress, filter)
-                    })
+                    .attach(interface, first)
+                    .or_else(|_| program.attach(interface, filter))
                     .map(drop)
                     .map_err(refused(&attaching))
             }
@@ -117,9 +113,10 @@ fn unattachable(doing: &str, kind: ProgramKind) -> LabError {
 
 /// The names of the programs that TCX links attach to the egress.
 pub(crate) fn egress_links(namespace: &str, interface: &str) -> Result<Vec<String>, LabError> {
-    let query = || SchedClassifier::query_tcx(interface, TcAttachType::Egress);
-    let (_, programs) = namespace::run(namespace, query)?
-        .map_err(refused(&format!("asking for the links of {interface}")))?;
+    let asking = format!("asking for the links of {interface}");
+    let interface = CString::new(interface).map_err(refused(&asking))?;
+    let query = || SchedClassifier::query_tcx(&interface, TcAttachType::Egress);
+    let (_, programs) = namespace::run(namespace, query)?.map_err(refused(&asking))?;
     let name =
         |program: &aya::programs::ProgramInfo| String::from_utf8_lossy(program.name()).into_owned();
     Ok(programs.iter().map(name).collect())

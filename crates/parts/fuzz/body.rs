@@ -14,10 +14,7 @@ pub(crate) fn join(data: &[u8]) {
     let message = vec![0x5a; 70_000];
     let (mut came, mut asked) = (0, 0);
     let mut datagram = Vec::new();
-    for step in data.chunks_exact(8) {
-        let [what, who, id, offset, length, total, again, wait] = step else {
-            continue;
-        };
+    for [what, who, id, offset, length, total, again, wait] in data.as_chunks().0 {
         let flags =
             if *who < 128 { 0 } else { FLAG_CLIENT } | if *again < 32 { FLAG_AGAIN } else { 0 };
         let envelope = Envelope {

@@ -334,8 +334,8 @@ fn cut_over_message(store: &Kv) -> Option<String> {
         .setting(READ_ONLY)
         .filter(|it| *it != "no")?
         .to_owned();
-    let ranges = match store.cluster() {
-        None => vec![0..=slot::SLOTS - 1],
+    let ranges: Vec<_> = match store.cluster() {
+        None => std::iter::once(0..=slot::SLOTS - 1).collect(),
         Some(it) if it.import.is_some() || it.current_move().is_some() => return None,
         Some(it) => it.map.slots_of(it.shard).iter().collect(),
     };

@@ -148,7 +148,7 @@ impl Socket {
     /// Receives at most `N` more datagrams by one system call. Returns how many the batch has.
     fn receive_up_to<const N: usize>(&mut self) -> Result<usize, Errno> {
         let free = &mut self.buffers[self.datagrams.len() * BUFFER_BYTES..];
-        let mut chunks = free.chunks_exact_mut(BUFFER_BYTES);
+        let mut chunks = free.as_chunks_mut::<BUFFER_BYTES>().0.iter_mut();
         let mut slices: [[IoSliceMut<'_>; 1]; N] = std::array::from_fn(|_| {
             [IoSliceMut::new(
                 chunks.next().expect("there are BATCH buffers"),

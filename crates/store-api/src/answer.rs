@@ -285,7 +285,7 @@ mod tests {
             Answer::Pair,
         ];
         for item in [&numbers[..], &texts, &arrays, &doubles, &others].concat() {
-            let expected = postcard::to_extend(&item, vec![1]).unwrap();
+            let expected = postcard::serialize_with_flavor(&item, vec![1]).unwrap();
             assert_eq!(item.append_to(vec![1]), expected);
             assert!(Answers::new(&expected[1..]).eq([item]));
             assert_eq!(Answers::new(&expected[1..expected.len() - 1]).next(), None);
@@ -304,7 +304,7 @@ mod tests {
             Answer::Null,
         ];
         let bytes = items.iter().fold(Vec::new(), |bytes, item| {
-            postcard::to_extend(item, bytes).unwrap()
+            postcard::serialize_with_flavor(item, bytes).unwrap()
         });
         let mut answers = Answers::decode(&bytes, 2).unwrap();
         assert_eq!(answers.collect::<Vec<_>>(), items);

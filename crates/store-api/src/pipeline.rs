@@ -224,7 +224,8 @@ fn take_list<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(Vec<T>, &'a [u8
 
 /// Appends a value in postcard's format.
 pub fn put<T: Serialize + ?Sized>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("a vector takes everything that has a length")
+    postcard::serialize_with_flavor(value, bytes)
+        .expect("a vector takes everything that has a length")
 }
 
 /// Decodes a value in postcard's format, and returns the bytes after it too.

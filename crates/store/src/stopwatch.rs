@@ -27,7 +27,7 @@ pub struct Lap {
     pub seed: u64,
     /// The position of the slow call's unit in that op.
     pub unit: usize,
-    name: SmallVec<[u8; 16]>,
+    name: SmallVec<u8, 16>,
     /// Their number.
     pub calls: u32,
     /// Their time together.

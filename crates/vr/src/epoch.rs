@@ -127,7 +127,7 @@ impl Wish {
     /// The bytes of the op.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = postcard::to_allocvec(self).expect("memory takes a list");
+        let mut bytes = postcard::to_vec(self).expect("memory takes a list");
         if let Wish::Piece { of: Some(of), .. } = self {
             bytes.extend(of.0.to_le_bytes());
         }
@@ -189,8 +189,7 @@ impl GroupReply {
 
 /// Encodes into one allocation. A vector would grow in steps, and be copied at the end.
 pub(crate) fn encode_shared(value: &impl Serialize) -> Arc<[u8]> {
-    let size = postcard::ser_flavors::Size::default();
-    let length = postcard::serialize_with_flavor(value, size).expect("it has an encoding");
+    let length = postcard::serialized_size(value).expect("it has an encoding");
     let mut bytes: Arc<[u8]> = core::iter::repeat_n(0, length).collect();
     postcard::to_slice(value, Arc::make_mut(&mut bytes)).expect("it was measured");
     bytes
@@ -389,7 +388,7 @@ impl Epoch {
     /// The log entry that ends this epoch and gives the next one these members and this level of
     /// operations.
     pub(crate) fn change(&self, members: &[Member], level: u32) -> Entry {
-        let op = postcard::to_allocvec(&(members, level)).expect("memory takes a list");
+        let op = postcard::to_vec(&(members, level)).expect("memory takes a list");
         Entry::untimed(
             ClientId::GROUP,
             RequestNumber(u64::from(self.number) + 1),

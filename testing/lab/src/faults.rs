@@ -175,7 +175,7 @@ impl Injector {
             destination_port: link.destination_port.into(),
         };
         let words: [u64; 5] = transmute!(rule);
-        Ok(self.rules.set(from.into(), words, 0)?)
+        Ok(self.rules.set(from.into(), &words, 0)?)
     }
 }
 

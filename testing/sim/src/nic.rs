@@ -479,8 +479,8 @@ impl Engine {
         let names = Counters::NAMES.iter().enumerate();
         names
             .map(|(at, (program, name))| {
-                let cpus = bytes.chunks_exact(8 * Counters::LEN);
-                let of = |cpu: &[u8]| {
+                let cpus = bytes.as_chunks().0.iter();
+                let of = |cpu: &[u8; 8 * Counters::LEN]| {
                     u64::from_ne_bytes(cpu[8 * at..8 * at + 8].try_into().expect("8 bytes"))
                 };
                 (format!("{program} {name}"), cpus.map(of).sum())

@@ -42,10 +42,9 @@ pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
 
 /// An object file for eBPF.
 pub(crate) fn parse(bytes: &[u8]) -> Result<ElfFile64<'_>, String> {
-    const EM_BPF: u16 = 247;
     let file = ElfFile64::<object::Endianness>::parse(bytes).map_err(|error| error.to_string())?;
     let machine = file.elf_header().e_machine.get(file.endian());
-    if machine != EM_BPF || !file.is_little_endian() {
+    if machine != object::elf::EM_BPF || !file.is_little_endian() {
         return Err("this is no object for little-endian eBPF".into());
     }
     Ok(file)

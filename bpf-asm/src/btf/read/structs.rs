@@ -53,7 +53,7 @@ impl<'d> Reader<'d> {
     }
 
     fn add_fields(&self, record: &Record<'d>, depth: usize, fields: &mut Vec<(&'d str, u32)>) {
-        for member in record.rest.chunks_exact(12) {
+        for member in record.rest.as_chunks::<12>().0 {
             let [name, ty] = [0, 4].map(|at| word(member, at).unwrap_or(0));
             match (self.string(name), self.resolved_record(ty)) {
                 ("", Ok(inner)) if Self::is_composite(&inner) && depth > 0 => {

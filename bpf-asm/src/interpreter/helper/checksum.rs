@@ -112,11 +112,6 @@ fn fold(sum: u32) -> u16 {
 }
 
 fn partial(bytes: &[u8], seed: u32) -> u32 {
-    let words = bytes.chunks_exact(4);
-    words.fold(seed, |sum, word| {
-        add(
-            sum,
-            u32::from_le_bytes([word[0], word[1], word[2], word[3]]),
-        )
-    })
+    let words = bytes.as_chunks().0.iter();
+    words.fold(seed, |sum, word| add(sum, u32::from_le_bytes(*word)))
 }

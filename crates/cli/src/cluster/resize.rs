@@ -182,7 +182,7 @@ impl<'a> Resizing<'a> {
         report(&format!(
             "each machine {change} {count} shards, each with {memory}"
         ));
-        Ok(Some(memory).filter(|_| !self.options.only_plans))
+        Ok((!self.options.only_plans).then_some(memory))
     }
 
     /// Gives the cluster so many shards, and the `filled` ones equal shares of the slots.

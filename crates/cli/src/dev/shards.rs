@@ -33,7 +33,9 @@ impl Shards {
         let mut slots: Vec<String> = match earlier.map(|it| &it.cluster) {
             Some(Some(cluster)) => cluster.shards.values().map(|it| word(&it.slots)).collect(),
             _ if asked.is_none() => return Ok(None),
-            Some(None) => vec![word(&[0..=electrode_store::slot::SLOTS - 1])],
+            Some(None) => vec![word(std::slice::from_ref(
+                &(0..=electrode_store::slot::SLOTS - 1),
+            ))],
             None => Vec::new(),
         };
         let (count, before) = (asked.map_or(slots.len(), usize::from), slots.len());

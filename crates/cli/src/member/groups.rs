@@ -50,7 +50,7 @@ impl Groups {
         let each = self.1.iter().map(|offset| {
             let mut address = first;
             address.set_port(first.port().checked_add(*offset)?);
-            Some(address.to_string()).filter(|_| !first.ip().is_unspecified())
+            (!first.ip().is_unspecified()).then(|| address.to_string())
         });
         let others = self.1.last().unwrap_or(&0);
         each.collect::<Option<_>>().with_context(|| {

@@ -1,6 +1,5 @@
 //! The allocator, and the return of freed memory to the system. mimalloc does that only inside its calls, and an idle replica makes few.
 
-use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,45 +20,13 @@ const PERIODS: u64 = 3;
 /// the last time would make the next one longer still.
 const WHILE_FREEING: (u64, u64) = (3_000_000, 4);
 
-/// mimalloc's option `purge_delay`, which the crate doesn't name, and its milliseconds. After them any thread that frees
-/// memory returns it, so they are more than a period.
-const PURGE_DELAY: (libmimalloc_sys::mi_option_t, std::ffi::c_long) = (15, 5000);
+/// After so many milliseconds any thread that frees memory returns it, so they are more than a period.
+const PURGE_DELAY_MS: std::ffi::c_long = 5000;
 
 static IS_DUE: AtomicBool = AtomicBool::new(false);
 
-/// mimalloc, without its calls for aligned blocks where every block is aligned enough. Those add the alignment to the size, so
-/// a leaf of the store that fills its size class would get the next one.
-struct Allocator;
-
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
-
-// SAFETY: all blocks are mimalloc's, which aligns each to a word at least.
-#[allow(unsafe_code, reason = "an allocator can't be written without")]
-unsafe impl GlobalAlloc for Allocator {
-    // SAFETY: the caller's promises are those that mimalloc needs.
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match layout.align() <= size_of::<usize>() {
-            true => unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() },
-            false => unsafe { MiMalloc.alloc(layout) },
-        }
-    }
-
-    // SAFETY: as above.
-    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { MiMalloc.alloc_zeroed(layout) }
-    }
-
-    // SAFETY: as above.
-    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        unsafe { MiMalloc.dealloc(block, layout) }
-    }
-
-    // SAFETY: as above.
-    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        unsafe { MiMalloc.realloc(block, layout, size) }
-    }
-}
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Frees this thread's empty pages. With `purges` all free pages go back to the system at once.
 fn collect(purges: bool) {
@@ -75,15 +42,15 @@ pub(super) fn return_freed_memory() -> io::Result<()> {
     // SAFETY: it stores one number, and mimalloc works with the old or the new one.
     #[allow(unsafe_code, reason = "the crate has no safe wrapper")]
     unsafe {
-        libmimalloc_sys::mi_option_set(PURGE_DELAY.0, PURGE_DELAY.1);
+        libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_purge_delay, PURGE_DELAY_MS);
     }
     let work = || {
         // mimalloc ignores the call in a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
-        for round in 1_u64.. {
+        for round in (1..=PERIODS).cycle() {
             thread::sleep(PERIOD);
             collect(true);
-            IS_DUE.fetch_or(round.is_multiple_of(PERIODS), Ordering::Relaxed);
+            IS_DUE.fetch_or(round == PERIODS, Ordering::Relaxed);
         }
     };
     without_signals(|| thread::Builder::new().name("purge".into()).spawn(work))?.map(drop)

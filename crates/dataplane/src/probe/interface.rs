@@ -4,14 +4,15 @@ use std::io;
 use std::net::IpAddr;
 
 use aya::programs::links::FdLink;
-use aya::programs::tc::TcAttachOptions;
+use aya::programs::tc::TcAttach;
 use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp, XdpMode};
 use bpf_asm::program::ProgramKind;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::libc;
+use nix::libc::NETLINK_ROUTE;
 
 use super::{Foreign, PROGRAM, Refusal, load};
 use crate::attach::{AttachError, chain, is_forbidden, is_occupied, program_of};
+use crate::link::Link;
 use crate::neighbours::{interface_index, interface_name};
 use crate::netlink::Netlink;
 use crate::rtnetlink::{LinkEntry, NeighbourEntry};
@@ -127,7 +128,7 @@ pub fn xdp(interface: u32, native: bool) -> Attachable {
         XdpMode::Skb
     };
     match program
-        .attach_to_if_index(interface, mode)
+        .attach(interface, mode)
         .and_then(|id| program.take_link(id))
     {
         // The link is detached when dropped. Without a link the programs would outlive their
@@ -152,8 +153,15 @@ pub fn tcx(interface: &str) -> Attachable {
     let Ok(program) = program_of::<&mut SchedClassifier>(&mut ebpf, PROGRAM) else {
         return Attachable::No("no probe".into());
     };
-    let order = TcAttachOptions::TcxOrder(LinkOrder::default());
-    match program.attach_with_options(interface, TcAttachType::Egress, order) {
+    let index = match Link::named(interface) {
+        Ok(link) => link.index,
+        Err(error) => return Attachable::No(chain(&error)),
+    };
+    let last = TcAttach::Tcx {
+        attach_type: TcAttachType::Egress,
+        order: LinkOrder::default(),
+    };
+    match program.attach(index, last) {
         // Detached when the program is dropped.
         Ok(_) => Attachable::Yes,
         Err(error) => refused(&error),

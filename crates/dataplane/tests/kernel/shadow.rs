@@ -389,8 +389,10 @@ impl Other {
             let bytes = map.def().value_size as usize * map.def().max_entries as usize;
             let memory = map.read(0, bytes).expect("its memory");
             memory
-                .chunks_exact(8)
-                .map(|word| u64::from_le_bytes(word.try_into().expect("8 bytes")))
+                .as_chunks()
+                .0
+                .iter()
+                .map(|word| u64::from_le_bytes(*word))
                 .collect()
         };
         let ring = self.harness.map("ring").expect("a ring");

@@ -10,6 +10,7 @@
 //!
 //! Replicas keep results for retries, so no error has a text that could differ between releases.
 
+use postcard::{DecodeError, DeserializerError, SerializerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -37,7 +38,32 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(format!("{} bytes are left over", rest.len())),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(why_undecodable(&error).into()),
+    }
+}
+
+/// postcard's own texts are only the names of its variants, such as "Pop".
+fn why_undecodable<P, F>(error: &DeserializerError<P, F>) -> &'static str {
+    match error {
+        DeserializerError::Decode(DecodeError::Pop(_)) => "the bytes end before the value does",
+        DeserializerError::Decode(DecodeError::BadVarint) => "a number is too large for its type",
+        DeserializerError::Decode(DecodeError::BadBool) => "a bool is neither 0 nor 1",
+        DeserializerError::Decode(DecodeError::BadOption) => "an Option's tag is neither 0 nor 1",
+        DeserializerError::Decode(_) => "a string or char isn't valid UTF-8",
+        DeserializerError::UnsupportedDeserAny
+        | DeserializerError::UnsupportedDeserIdent
+        | DeserializerError::UnsupportedDeserIgnoredAny => {
+            "the type needs a self-describing format, as with `#[serde(untagged)]`"
+        }
+        _ => "the type refuses the value, such as an unknown variant of an enum",
+    }
+}
+
+pub(super) fn why_unencodable<P, F>(error: &SerializerError<P, F>) -> &'static str {
+    match error {
+        SerializerError::SeqLengthUnknown => "the length of a sequence or map must be known",
+        SerializerError::Custom(_) => "its `Serialize` failed",
+        _ => "the output was abandoned",
     }
 }
 
@@ -46,7 +72,7 @@ pub(crate) fn encode_op<A: Application>(
     value: &impl Serialize,
 ) -> Result<Vec<u8>, Error> {
     let op = (kind, const { name_hash(A::NAME) }, value);
-    postcard::to_allocvec(&op).map_err(|error| Error::Encode(error.to_string()))
+    postcard::to_vec(&op).map_err(|error| Error::Encode(why_unencodable(&error).into()))
 }
 
 /// The value in an op of this kind, or the result that rejects the op.
@@ -66,7 +92,7 @@ pub(crate) fn decode_op<A: Application, T: DeserializeOwned>(
 }
 
 pub(super) fn encode_result(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(&(DONE, value)).unwrap_or_else(|_| vec![UNENCODABLE])
+    postcard::to_vec(&(DONE, value)).unwrap_or_else(|_| vec![UNENCODABLE])
 }
 
 pub(crate) fn decode_result<A: Application, T: DeserializeOwned>(

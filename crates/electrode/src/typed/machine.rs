@@ -2,9 +2,9 @@
 
 use std::ops::Deref;
 
-use postcard::ser_flavors::{AllocVec, Flavor};
+use postcard::ser_flavors::Flavor;
 
-use super::encoding::{COMMAND, QUERY, UNSUPPORTED, decode_op, encode_result};
+use super::encoding::{COMMAND, QUERY, UNSUPPORTED, decode_op, encode_result, why_unencodable};
 use super::upgraded::Sealed;
 use super::{Application, decode_state};
 use crate::{Context, RestoreError, StateMachine};
@@ -37,8 +37,9 @@ impl<A: Application> Sealed for Typed<A> {
     fn encode_to<F: Flavor>(&self, output: F) -> Result<F::Output, String> {
         postcard::serialize_with_flavor(&(A::STATE_VERSION, &self.0), output).map_err(|error| {
             format!(
-                "postcard can't encode the state of {} ({error}): does it use `#[serde(flatten)]`?",
-                A::NAME
+                "postcard can't encode the state of {} ({}): does it use `#[serde(flatten)]`?",
+                A::NAME,
+                why_unencodable(&error)
             )
         })
     }
@@ -127,7 +128,7 @@ impl<A: Application> StateMachine for Typed<A> {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        self.encode_to(AllocVec::new())
+        self.encode_to(Vec::new())
             .unwrap_or_else(|why| panic!("{why}"))
     }
 

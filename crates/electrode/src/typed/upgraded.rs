@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use postcard::ser_flavors::Flavor;
 
-use super::encoding::UNSUPPORTED;
+use super::encoding::{UNSUPPORTED, why_unencodable};
 use super::{Application, Typed};
 use crate::{Context, RestoreError, StateMachine};
 
@@ -111,8 +111,8 @@ impl<P: Release, A: Application> Upgraded<P, A> {
         if let Some(next) = self.next.get() {
             return Ok(next);
         }
-        let state = postcard::to_allocvec(&*self.previous);
-        let state = state.map_err(|error| RestoreError(error.to_string()))?;
+        let state = postcard::to_vec(&*self.previous);
+        let state = state.map_err(|error| RestoreError(why_unencodable(&error).into()))?;
         let next = A::migrate(<P::Target>::STATE_VERSION, &state)?;
         Ok(self.next.get_or_init(|| Typed::new(next)))
     }

@@ -6,6 +6,7 @@ use electrode_vr::{Entry, RestoreError, Source, Tail};
 use serde::de::DeserializeOwned;
 
 use super::PIECE;
+use crate::record::CUT_SHORT;
 
 /// The entries of an encoded [`Tail`], about one record of the file at a time.
 #[derive(Clone, Debug)]
@@ -62,8 +63,12 @@ impl Batches {
                     self.decoded = self.buffer.len() - rest.len();
                     return Ok(value);
                 }
-                Err(postcard::Error::DeserializeUnexpectedEnd)
-                    if self.offset < self.content.length() => {}
+                Err(CUT_SHORT) if self.offset < self.content.length() => {}
+                Err(CUT_SHORT) => {
+                    return Err(RestoreError(
+                        "the saved log is damaged: it ends inside an entry".into(),
+                    ));
+                }
                 Err(error) => {
                     return Err(RestoreError(format!("the saved log is damaged: {error}")));
                 }

@@ -81,7 +81,7 @@ pub(crate) enum Item {
 
 impl Notice {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("memory takes it")
+        postcard::to_vec(self).expect("memory takes it")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Notice> {

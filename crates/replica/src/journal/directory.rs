@@ -121,7 +121,7 @@ impl Directory {
         let end = open.end + bytes;
         if let Some(room) = room.as_deref().filter(|_| end > open.allocated) {
             let up_to = |end| allocate(&open.file, room, (open.allocated, end)).map(|()| end);
-            let exactly = |_| with_room(Some(room).filter(|_| waits), || up_to(end));
+            let exactly = |_| with_room(waits.then_some(room), || up_to(end));
             let ahead = up_to(end + if room.is_low() { AHEAD_IF_LOW } else { AHEAD });
             if ahead.is_ok() {
                 // A small disk fills up between two measurements of the thread.

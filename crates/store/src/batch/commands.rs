@@ -1,7 +1,7 @@
 //! Commands as bytes: for each the number of its words, then each word with its length.
 
 /// A command's words. Those of most commands need no allocation.
-pub type Words<'a> = smallvec::SmallVec<[&'a [u8]; 8]>;
+pub type Words<'a> = smallvec::SmallVec<&'a [u8], 8>;
 
 /// A list of commands that grows at its end and shrinks at its start.
 #[derive(Clone, Debug, Default)]

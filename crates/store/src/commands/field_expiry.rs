@@ -325,10 +325,10 @@ fn hsetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     space.sweep_named(key, names());
     space.events.begin_event("hset", true);
     space.change(key, |hash: &mut Hash| {
-        for pair in pairs.chunks_exact(2) {
-            hash.set(pair[0], pair[1]);
+        for [field, value] in pairs.as_chunks().0 {
+            hash.set(field, value);
             if !options.keeps_deadlines && change.is_none() {
-                hash.set_deadline(pair[0], 0);
+                hash.set_deadline(field, 0);
             }
         }
     })?;

@@ -146,11 +146,11 @@ fn set_all(space: &mut Keyspace, call: &Call<'_>) -> Done<usize> {
     }
     space.sweep_named(call.words[1], pairs.iter().step_by(2));
     space.change(call.words[1], |hash: &mut Hash| {
-        let is_new = |pair: &&[&[u8]]| {
+        let is_new = |pair: &&[&[u8]; 2]| {
             hash.set_deadline(pair[0], 0);
             hash.set_at_level(call.level(), pair[0], pair[1])
         };
-        pairs.chunks_exact(2).filter(is_new).count()
+        pairs.as_chunks().0.iter().filter(is_new).count()
     })
 }
 

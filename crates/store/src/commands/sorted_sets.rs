@@ -116,8 +116,8 @@ impl Options {
 
 fn zadd(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (options, at) = Options::read(call)?;
-    let pairs = call.words[at..].chunks_exact(2);
-    let pairs = pairs.map(|pair| Some((call.float(pair[0])?, pair[1])));
+    let pairs = call.words[at..].as_chunks().0.iter();
+    let pairs = pairs.map(|&[score, member]| Some((call.float(score)?, member)));
     let pairs: Option<Vec<_>> = pairs.collect();
     let pairs = pairs.ok_or(Failure::NO_FLOAT)?;
     set_scores(space, call, options, &pairs)

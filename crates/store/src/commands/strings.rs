@@ -190,8 +190,8 @@ fn psetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn set_all(space: &mut Keyspace, pairs: &[&[u8]]) {
-    for pair in pairs.chunks_exact(2) {
-        space.put_string(pair[0], pair[1], 0);
+    for [key, value] in pairs.as_chunks().0 {
+        space.put_string(key, value, 0);
     }
 }
 
@@ -252,7 +252,7 @@ fn msetex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let is_as_asked =
         |exists| (pairs.iter().step_by(2)).all(|key| space.entry(key).is_some() == exists);
     let holds = options.if_exists.is_none_or(is_as_asked);
-    for pair in pairs.chunks_exact(2).filter(|_| holds) {
+    for pair in pairs.as_chunks::<2>().0.iter().filter(|_| holds) {
         let known = options.keeps_expiry.then(|| space.entry(pair[0])).flatten();
         let expires = options.expires.or(known.map(|entry| entry.expires));
         space.put_string(pair[0], pair[1], expires.unwrap_or(0));

@@ -605,7 +605,7 @@ impl<T: Row> PartialEq for Tree<T> {
 #[derive(Debug)]
 pub(crate) struct Range<'a, T: Row> {
     /// The unvisited children of each inner node on the path from the root; the deepest is last.
-    path: SmallVec<[slice::Iter<'a, Child<T>>; 4]>,
+    path: SmallVec<slice::Iter<'a, Child<T>>, 4>,
     /// The leaf, and the position of the next row in it.
     run: Run<'a, T>,
     at: usize,

@@ -255,10 +255,8 @@ impl<'a> Writer<'a> {
     }
 
     pub(super) fn body<T: Serialize>(self, body: &T) -> Writer<'a> {
-        // The buffer is taken and put back, because postcard extends the value that it is given.
-        let written = postcard::to_extend(body, std::mem::take(self.out));
-        *self.out =
-            written.expect("a vector takes everything, and no body refuses to be serialized");
+        postcard::to_extend(body, self.out)
+            .expect("a vector takes everything, and no body refuses to be serialized");
         self
     }
 

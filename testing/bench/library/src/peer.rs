@@ -154,7 +154,7 @@ impl Client {
             .as_mut()
             .context(ENDED)?
             .insert(number, sender);
-        let op = Op(postcard::to_allocvec(&command)?);
+        let op = Op(postcard::to_vec(&command)?);
         self.requests.send((number, op)).await.context(ENDED)?;
         output.await.context(ENDED)
     }

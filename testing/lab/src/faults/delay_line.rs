@@ -196,7 +196,7 @@ impl Keeping {
         let Some(frame) = self.frames.remove(&number) else {
             return Ok(false);
         };
-        self.target.set(0, frame.port, 0)?;
+        self.target.set(0, &frame.port, 0)?;
         let sender = self.sender.ebpf().programs().next();
         let sender: &SchedClassifier = sender.context("the sender is gone")?.1.try_into()?;
         sender.test_run(TestRunOptions {

@@ -34,7 +34,9 @@ impl StateMachine for Sequence {
 
     fn restore(&mut self, snapshot: Vec<u8>) -> Result<(), RestoreError> {
         self.0 = snapshot
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|one| (one[0], one[1]))
             .collect();
         Ok(())

@@ -56,7 +56,7 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     world.counts.moves += u64::from(addresses != Addresses::Same);
     for node in 0..replicas {
         let after = (1 + 30 * world.anybody_of_a_whim() as u64) * MS;
-        world.stop(node, addresses, Some(after).filter(|_| dead != Some(node)));
+        world.stop(node, addresses, (dead != Some(node)).then_some(after));
     }
     if addresses != Addresses::Same {
         // What is sent to an old address doesn't reach its replica in time.

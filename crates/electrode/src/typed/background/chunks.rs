@@ -2,7 +2,7 @@
 
 use electrode_vr::pieces::{Piece, RunningDigest};
 use memmap2::MmapMut;
-use postcard::ser_flavors::Flavor;
+use postcard::ser_flavors::{BufferFull, Flavor};
 
 /// The length of each chunk but the last.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -116,17 +116,17 @@ impl<W: Fn() -> bool> Encoder<W> {
     }
 
     #[cold]
-    fn flush(&mut self) -> postcard::Result<()> {
+    fn flush(&mut self) -> Result<(), BufferFull> {
         if self.keeps_bytes {
             self.done.add(&self.buffer);
         } else {
             self.done.digest.add(&self.buffer);
         }
         self.buffer.clear();
-        ((self.is_wanted)().then_some(())).ok_or(postcard::Error::SerializeBufferFull)
+        ((self.is_wanted)().then_some(())).ok_or(BufferFull)
     }
 
-    fn flush_if_full(&mut self) -> postcard::Result<()> {
+    fn flush_if_full(&mut self) -> Result<(), BufferFull> {
         if self.buffer.len() < BUFFER_BYTES {
             return Ok(());
         }
@@ -136,18 +136,20 @@ impl<W: Fn() -> bool> Encoder<W> {
 
 impl<W: Fn() -> bool> Flavor for Encoder<W> {
     type Output = Chunks;
+    type PushError = BufferFull;
+    type FinalizeError = BufferFull;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), BufferFull> {
         self.buffer.push(byte);
         self.flush_if_full()
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), BufferFull> {
         self.buffer.extend_from_slice(bytes);
         self.flush_if_full()
     }
 
-    fn finalize(mut self) -> postcard::Result<Chunks> {
+    fn finalize(mut self) -> Result<Chunks, BufferFull> {
         self.flush()?;
         Ok(self.done)
     }

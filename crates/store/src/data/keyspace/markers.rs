@@ -103,7 +103,7 @@ impl Unsorted {
             let rows = list.chunk_by(|one, other| one >> (8 * ID) == other >> (8 * ID));
             Tree::written(rows.map(|same| {
                 |out: &mut Writer| {
-                    let ids: SmallVec<[Id; 4]> = same.iter().map(id).collect();
+                    let ids: SmallVec<Id, 4> = same.iter().map(id).collect();
                     MarkerRow::write((same[0] >> (8 * ID), &ids), out)
                 }
             }))

@@ -18,7 +18,7 @@ pub(crate) const TOGETHER: usize = 32;
 const CACHED_ROWS: usize = 4096;
 
 /// Something for each of these keys.
-pub(crate) type Together<T> = SmallVec<[T; TOGETHER]>;
+pub(crate) type Together<T> = SmallVec<T, TOGETHER>;
 
 /// The row that a prefetch has seen for each key. A few may be those of other keys.
 pub(crate) type Seen<'a, T> = [Option<Raw<'a, <T as Row>::Spill>>; TOGETHER];

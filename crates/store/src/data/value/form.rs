@@ -482,7 +482,7 @@ fn by_hash<T: Row>(run: Run<'_, T>, is_wanted: impl Fn(u8) -> bool) -> Vec<u8> {
         .iter()
         .zip(0..=u8::MAX)
         .filter(|(tag, _)| is_wanted(**tag));
-    let mut tagged: SmallVec<[u16; 128]> = tags
+    let mut tagged: SmallVec<u16, 128> = tags
         .map(|(tag, at)| u16::from_be_bytes([*tag, at]))
         .collect();
     tagged.sort_unstable();

@@ -265,7 +265,13 @@ impl<'a> SortedRef<'a> {
         if ranks.is_tiny() {
             return holding.partition_point(|holds| *holds);
         }
-        let start = RUN * holding.chunks_exact(RUN).filter(|run| run[RUN - 1]).count();
+        let start = RUN
+            * holding
+                .as_chunks::<RUN>()
+                .0
+                .iter()
+                .filter(|run| run[RUN - 1])
+                .count();
         start
             + holding[start..]
                 .iter()

@@ -81,7 +81,7 @@ impl Setting {
             offset_ms,
             floor: wall.0.saturating_mul(NUMBERS_PER_MS),
         };
-        let op = postcard::to_allocvec(&(setting, event)).expect("memory takes four numbers");
+        let op = postcard::to_vec(&(setting, event)).expect("memory takes four numbers");
         Entry {
             op: op.into(),
             ..setting.entry()
@@ -90,7 +90,7 @@ impl Setting {
 
     /// The log entry. No client can send one: a read of the group is answered without the log.
     pub(in crate::replica) fn entry(self) -> Entry {
-        let op = postcard::to_allocvec(&self).expect("memory takes two numbers");
+        let op = postcard::to_vec(&self).expect("memory takes two numbers");
         Entry::untimed(
             ClientId::GROUP,
             RequestNumber(RequestNumber::READS),

@@ -46,7 +46,7 @@ impl Tail {
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("memory takes a log")
+        postcard::to_vec(self).expect("memory takes a log")
     }
 
     /// Reads one; `None` if the bytes are none.

@@ -98,10 +98,10 @@ impl Checkpoint {
             time: clock.time(),
         };
         let front = match (clock.settings(), clock.losses) {
-            (None, _) => postcard::to_allocvec(&front(VERSION)),
-            (Some(settings), None) => postcard::to_allocvec(&(front(VERSION_WITH_CLOCK), settings)),
+            (None, _) => postcard::to_vec(&front(VERSION)),
+            (Some(settings), None) => postcard::to_vec(&(front(VERSION_WITH_CLOCK), settings)),
             (Some(settings), Some(losses)) => {
-                postcard::to_allocvec(&(front(VERSION_WITH_LOSSES), settings, losses))
+                postcard::to_vec(&(front(VERSION_WITH_LOSSES), settings, losses))
             }
         };
         let front = front.expect("memory takes some numbers");

@@ -64,7 +64,7 @@ impl LogChunk {
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("memory takes a chunk")
+        postcard::to_vec(self).expect("memory takes a chunk")
     }
 
     /// Reads one; `None` if the bytes are none.
@@ -83,7 +83,9 @@ impl LogChunk {
             end.digest = chain(end.digest, end.op, &entry);
             (end, entry)
         });
-        Some(chained.collect()).filter(|_| end == self.end)
+        // Only collecting them moves `end`.
+        let chained = chained.collect();
+        (end == self.end).then_some(chained)
     }
 }
 

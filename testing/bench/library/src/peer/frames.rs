@@ -57,7 +57,7 @@ impl Writer {
     fn put(&mut self, value: &impl Serialize) -> Result<()> {
         let start = self.1.len();
         self.1.extend([0; 4]);
-        postcard::to_io(value, &mut self.1)?;
+        postcard::to_extend(value, &mut self.1)?;
         let length = u32::try_from(self.1.len() - start - 4)?;
         self.1[start..start + 4].copy_from_slice(&length.to_le_bytes());
         Ok(())

@@ -135,7 +135,7 @@ impl RaftLogStorage<Types> for Log {
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
         self.memory().vote = Some(*vote);
         let (sender, synced) = Types::oneshot();
-        let bytes = postcard::to_allocvec(vote).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(vote).map_err(io::Error::other)?;
         self.persist((bytes, IOFlushed::signal(sender))).await?;
         synced.await.map_err(io::Error::other)?
     }
@@ -146,7 +146,7 @@ impl RaftLogStorage<Types> for Log {
     {
         let mut bytes = Vec::new();
         for entry in entries {
-            postcard::to_io(&entry, &mut bytes).map_err(io::Error::other)?;
+            postcard::to_extend(&entry, &mut bytes).map_err(io::Error::other)?;
             self.memory().entries.push_back(entry);
         }
         self.persist((bytes, callback)).await

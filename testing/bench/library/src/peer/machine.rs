@@ -73,7 +73,7 @@ impl RaftStateMachine<Types> for Machine {
                 last_log_id: self.applied,
                 last_membership: self.members.clone(),
             },
-            snapshot: postcard::to_allocvec(&self.ledger).expect("postcard encodes a ledger"),
+            snapshot: postcard::to_vec(&self.ledger).expect("postcard encodes a ledger"),
         };
         Built(self.snapshot.insert(snapshot).clone())
     }

@@ -304,10 +304,10 @@ impl<'a> Part<'a> {
         }
     }
 
-    pub(crate) fn key(self) -> SmallVec<[u8; 64]> {
+    pub(crate) fn key(self) -> SmallVec<u8, 64> {
         match self.stored.is_entry() {
-            true => SmallVec::from_slice(&keys::entry(self.id())),
-            false => SmallVec::from_slice(self.stored.key),
+            true => SmallVec::from(&keys::entry(self.id())),
+            false => SmallVec::from(self.stored.key),
         }
     }
 

@@ -45,8 +45,8 @@ fn numbers(client: ClientId, session: &Session) -> [u8; RECORD_FRONT + NUMBERS] 
         session.used.0,
         session.replies.len() as u64,
     ];
-    for (to, number) in rest.chunks_exact_mut(size_of::<u64>()).zip(numbers) {
-        to.copy_from_slice(&number.to_le_bytes());
+    for (to, number) in rest.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *to = number.to_le_bytes();
     }
     record
 }
@@ -86,10 +86,7 @@ impl Sessions {
             self.missing = missing;
             return Ok(());
         }
-        let mut numbers = record.chunks_exact(size_of::<u64>()).map(|number| {
-            let number = number.try_into().expect("chunks have this length");
-            u64::from_le_bytes(number)
-        });
+        let mut numbers = record.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         let mut next = || numbers.next().unwrap_or_default();
         if record.len() != NUMBERS {
             return Err(RestoreError("a session without its numbers".into()));

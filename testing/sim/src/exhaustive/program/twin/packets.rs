@@ -150,7 +150,7 @@ impl Twin {
     }
 
     fn judge(&mut self, real: nic::Verdict, model: Verdict, message: &Message) {
-        let answers: Vec<_> = self.model.memory().state_mut().answers.drain(..).collect();
+        let answers = std::mem::take(&mut self.model.memory().state_mut().answers);
         match (&real, model) {
             (nic::Verdict::Pass(_), Verdict::Pass) => self.tally.passed += 1,
             (nic::Verdict::Drop, Verdict::Drop) => self.tally.dropped += 1,
