@@ -20,8 +20,6 @@ pub(crate) const CREATE_NEW: u16 = (libc::NLM_F_CREATE | libc::NLM_F_EXCL) as u1
 
 /// The size of `struct nlmsghdr`.
 const HEADER_BYTES: usize = 16;
-/// The kernel's dumps come in datagrams of at most 32 KiB.
-const BUFFER_BYTES: usize = 64 << 10;
 /// The most notifications that one call takes.
 const DATAGRAMS: usize = 1024;
 
@@ -63,11 +61,10 @@ impl Netlink {
     /// Gives the type and the body of each waiting notification to `take`. Returns whether the
     /// kernel has dropped some.
     pub(crate) fn notifications(&self, take: &mut dyn FnMut(u16, &[u8])) -> io::Result<bool> {
-        let (mut buffer, mut lost) = (Vec::with_capacity(BUFFER_BYTES), false);
+        let mut lost = false;
         for _ in 0..DATAGRAMS {
-            buffer.clear();
-            match self.notifications.recv(&mut buffer, 0) {
-                Ok(_) => messages(&buffer).for_each(|(kind, _, body)| take(kind, body)),
+            match self.notifications.recv_from_full() {
+                Ok((buffer, _)) => messages(&buffer).for_each(|(kind, _, body)| take(kind, body)),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOBUFS) => lost = true,
                 Err(error) => return Err(error),
@@ -89,10 +86,9 @@ impl Netlink {
             body,
         ];
         self.requests.send(&request.concat(), 0)?;
-        let (mut buffer, mut replies) = (Vec::with_capacity(BUFFER_BYTES), Vec::new());
+        let mut replies = Vec::new();
         loop {
-            buffer.clear();
-            self.requests.recv(&mut buffer, 0)?;
+            let (buffer, _) = self.requests.recv_from_full()?;
             if messages(&buffer).next().is_none() {
                 return Err(io::Error::other("the kernel's reply can't be read"));
             }
