@@ -91,11 +91,7 @@
 
       devShells = forAllSystems (pkgs: {
         default = pkgs.mkShell {
-          packages = [
-            pkgs.cargo
-            pkgs.clippy
-            pkgs.rustc
-            pkgs.rustfmt
+          packages = (pkgs.callPackage ./nix/rust.nix { }).tools ++ [
             pkgs.bpftools
             pkgs.deadnix
             pkgs.ethtool

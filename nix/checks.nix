@@ -8,6 +8,7 @@
 let
   electrode = self.packages.${pkgs.stdenv.hostPlatform.system}.electrode;
   inherit (lib.importJSON ./inputs.json) programs;
+  rust = pkgs.callPackage ./rust.nix { };
 
   # Only these commands of a package. Tests use others where they find them, such as Redis's server.
   only =
@@ -97,12 +98,10 @@ in
 
   clippy =
     cargo "clippy"
-      [
-        pkgs.clippy
-      ]
+      rust.tools
       "cargo clippy --offline --workspace --all-targets --features bpf-asm/cli,electrode/testing -- -D warnings";
 
-  rustfmt = cargo "rustfmt" [ pkgs.rustfmt ] "cargo fmt --all --check";
+  rustfmt = cargo "rustfmt" rust.tools "cargo fmt --all --check";
 
   # The README's tests. Those that need root skip themselves by name. `cargo xtask test --sandbox` runs them
   # with only the commands of the same list.

@@ -3,10 +3,11 @@
   lib,
   stdenv,
   buildPackages,
+  callPackage,
   installShellFiles,
   rustPlatform,
 }:
-rustPlatform.buildRustPackage {
+(callPackage ./rust.nix { inherit rustPlatform; }).platform.buildRustPackage {
   pname = "electrode";
   inherit ((lib.importTOML ../Cargo.toml).workspace.package) version;
   src = lib.fileset.toSource {

@@ -26,7 +26,7 @@
     mkdir -p $out/bin
     for pair in bpf_asm:bpf-asm-tests oracle:oracle-tests \
       kernel:dataplane-kernel-tests system:system-tests; do
-      built=$(find target -type f -executable -path "*/deps/''${pair%%:*}-*" | head -n 1)
+      built=$(find target -type f -executable -name "''${pair%%:*}-*" | head -n 1)
       install -D "$built" "$out/bin/''${pair##*:}"
     done
     runHook postInstall

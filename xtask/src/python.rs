@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use crate::cargo::{root, target};
 use crate::{tidy, tools};
 
-const PACKAGES: &[&str] = &["ruff==0.17.8", "mypy==2.5.0", "ty==0.0.54"];
+const PACKAGES: &[&str] = &["ruff==0.17.8", "mypy==2.5.0", "ty==1.6.0"];
 
 /// The files that are older than these checks, and exempt.
 const EXEMPT: &str = include_str!("python-exempt.txt");

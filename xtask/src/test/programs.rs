@@ -19,8 +19,6 @@ const DEBIAN: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("php", "php-cli"),
     ("/usr/share/doc/php-redis/copyright", "php-redis"),
-    ("node", "nodejs"),
-    ("npm", "npm"),
     ("prometheus-redis-exporter", "prometheus-redis-exporter"),
     ("sidekiq", "ruby-sidekiq"),
 ];
@@ -33,6 +31,11 @@ pub(super) fn install() -> Result<()> {
             "{command} is missing: sudo apt-get install {package}"
         );
     }
+    // Debian's is too old. npm checks the version.
+    ensure!(
+        tools::present("npm"),
+        "npm is missing: install Node.js 26 or later"
+    );
     let read = |name: &str| {
         let path = root().join("testing/system/redis/programs").join(name);
         fs::read_to_string(&path).with_context(|| path.display().to_string())
@@ -52,6 +55,7 @@ pub(super) fn install() -> Result<()> {
     fs::write(directory.join("package.json"), packages)?;
     let mut npm = Command::new("npm");
     npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    npm.arg("--engine-strict");
     tools::output_of(npm.current_dir(&directory))?;
     for (name, source) in [("go-writer", writer), ("go-cluster", cluster)] {
         fs::write(directory.join("main.go"), source)?;
