@@ -82,7 +82,7 @@ pub(super) fn run(
     destination: &Destination,
     mut applied: Vec<Offsets>,
     look: &dyn Fn() -> Result<()>,
-) -> Result<std::convert::Infallible, Stop> {
+) -> Result<!, Stop> {
     let (owners, clients, count) = (owners(destination), destination.clients(), streams.len());
     let (mut progress, mut looked, mut committed) =
         (Progress::new(), Instant::now(), Instant::now());
@@ -178,8 +178,9 @@ pub(super) fn commit(
     let mut is_repeated = false;
     loop {
         let done = match client.advance(expected, next, batch) {
-            Err(error) if error.is::<Moved>() && is_repeated => (client.position())
-                .and_then(|position| (position == *next).then_some(()).ok_or(error)),
+            Err(error) if error.is::<Moved>() && is_repeated => {
+                (client.position()).and_then(|position| (position == *next).ok_or(error))
+            }
             done => done,
         };
         match done.map_err(Stop::from) {

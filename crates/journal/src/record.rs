@@ -12,7 +12,6 @@
 //! are never taken for a record of this one. The front and the check are the same in every version,
 //! but for long records of version 4: there SipHash takes the XXH3 of the payload. A file's first record is short.
 
-use std::convert::Infallible;
 use std::hash::Hasher as _;
 
 use electrode_vr::rules::{Rule, kept};
@@ -31,7 +30,7 @@ pub(crate) const FRONT_BYTES: usize = 32;
 /// Records begin at multiples of this many bytes.
 pub(crate) const ALIGNMENT: usize = 8;
 /// postcard's error for bytes that end inside a value.
-pub(crate) const CUT_SHORT: DeserializerError<UnexpectedEnd, Infallible> =
+pub(crate) const CUT_SHORT: DeserializerError<UnexpectedEnd, !> =
     DeserializerError::Decode(DecodeError::Pop(UnexpectedEnd));
 /// A record is long with more bytes of payload than this.
 const LONG_BYTES: usize = 256;

@@ -48,7 +48,7 @@ fn not_started(arguments: &[&str], error: std::io::Error) -> LabError {
 
 fn checked(arguments: &[&str], output: Output) -> Result<String, LabError> {
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        return Ok(String::from_utf8_lossy_owned(output.stdout));
     }
     Err(LabError::Ip {
         arguments: arguments.join(" "),

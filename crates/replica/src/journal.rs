@@ -15,7 +15,6 @@ mod tests;
 mod vanished;
 mod writer;
 
-use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -99,7 +98,7 @@ pub(crate) struct Journal {
     entering: Option<Receiver<()>>,
     waits: Waits,
     /// Never receives a message. It is disconnected when the thread ends.
-    ended: Receiver<Infallible>,
+    ended: Receiver<!>,
     leaving: Duration,
     room: Option<Arc<Room>>,
     /// When the disk is next offered a checkpoint.

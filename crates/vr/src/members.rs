@@ -169,7 +169,7 @@ impl Members {
     #[must_use]
     pub fn places(self) -> usize {
         let all = self.voters | self.learners | self.former | bit(self.own);
-        (u16::BITS - all.leading_zeros()) as usize
+        all.bit_width() as usize
     }
 
     /// One `value` for each place.

@@ -38,7 +38,7 @@ impl Holder {
         commands.push(&["config", "lease", verb, &token, &time, &self.line].map(str::as_bytes));
         let other = request(&self.client, &commands, &|_| None).ok()?.pop();
         self.has_held.fetch_or(other.is_none(), Relaxed);
-        other.map(|line| String::from_utf8_lossy(&line).into_owned())
+        other.map(String::from_utf8_lossy_owned)
     }
 }
 

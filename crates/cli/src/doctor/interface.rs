@@ -78,7 +78,7 @@ pub(super) fn examine(name: &str, wants_xdp: bool) -> Vec<Finding> {
     if !is_vlan(&interface) {
         let settings = Command::new("ethtool").args(["-k", name]).output();
         let settings = settings.ok().filter(|output| output.status.success());
-        let settings = settings.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+        let settings = settings.map(|output| String::from_utf8_lossy_owned(output.stdout));
         findings.push(vlan_offload(name, settings.as_deref()));
     }
     findings.push(neighbours(&interface));

@@ -79,7 +79,7 @@ impl Connection {
     ) -> Result<Vec<(Ranges, Shard)>, String> {
         let mut moves = Vec::new();
         while let [keyword, rest @ ..] = words {
-            is(keyword, "slotsrange").then_some(()).ok_or(SYNTAX)?;
+            is(keyword, "slotsrange").ok_or(SYNTAX)?;
             let mut ranges = Vec::new();
             words = rest;
             while let [first, last, rest @ ..] = words

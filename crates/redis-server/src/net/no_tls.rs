@@ -1,13 +1,12 @@
 //! In place of TLS, in builds without the feature `tls`.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 /// A certificate, which can't be loaded in this build.
 #[derive(Debug)]
-pub struct Tls(Infallible);
+pub struct Tls(!);
 
 /// This build has no TLS.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +33,7 @@ impl Tls {
 
 /// A client's side of TLS, which can't be made in this build.
 #[derive(Clone, Debug)]
-pub struct TlsClient(Infallible);
+pub struct TlsClient(!);
 
 impl TlsClient {
     /// Reads no file.
@@ -56,7 +55,7 @@ impl TlsClient {
 
 /// There is none.
 #[derive(Debug)]
-pub(crate) struct Session(Infallible);
+pub(crate) struct Session(!);
 
 impl Session {
     pub(crate) fn greets(&mut self, _: &TcpStream) -> io::Result<bool> {

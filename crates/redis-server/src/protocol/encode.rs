@@ -1,5 +1,7 @@
 //! Answers as bytes, in either version of the protocol.
 
+use core::fmt::NumBuffer;
+
 use electrode_store::answer::{Answer, as_whole, format_double};
 
 /// The version of the protocol that a connection speaks. A client asks for the third by HELLO.
@@ -34,7 +36,7 @@ impl Protocol {
             Answer::Integer(number) => head(b':', number, out),
             Answer::Double(number) if three => line(b',', &format_double(number), out),
             Answer::Double(number) => match as_whole(number) {
-                Some(whole) => bulk(digits(whole, &mut [0; _]), out),
+                Some(whole) => bulk(whole.format_into(&mut NumBuffer::new()).as_bytes(), out),
                 None => bulk(format_double(number).as_bytes(), out),
             },
             Answer::Boolean(yes) if three => out.extend(if yes { b"#t\r\n" } else { b"#f\r\n" }),
@@ -83,24 +85,6 @@ fn length(bytes: usize) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// A number's sign and digits, at the end of a buffer.
-fn digits(number: i64, buffer: &mut [u8; 20]) -> &[u8] {
-    let (mut at, mut rest) = (buffer.len(), number.unsigned_abs());
-    loop {
-        at -= 1;
-        buffer[at] = b'0' + (rest % 10).to_le_bytes()[0];
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    if number < 0 {
-        at -= 1;
-        buffer[at] = b'-';
-    }
-    &buffer[at..]
-}
-
 #[inline(always)]
 fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
     // A copy of a fixed length needs no call.
@@ -115,7 +99,7 @@ fn head(kind: u8, number: impl Into<i64>, out: &mut Vec<u8>) {
 
 fn long_head(kind: u8, number: i64, out: &mut Vec<u8>) {
     out.push(kind);
-    out.extend_from_slice(digits(number, &mut [0; _]));
+    out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
     out.extend_from_slice(b"\r\n");
 }
 

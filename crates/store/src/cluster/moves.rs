@@ -85,7 +85,7 @@ impl Cluster {
 
     pub(super) fn cancel(&mut self, now: u64) -> Result<(), Reply> {
         let has_ended = self.end_moves(|_| true, (Phase::Cancelled, ""), now);
-        (has_ended.then_some(())).ok_or_else(|| Reply::refused("ERR No migrations ongoing"))
+        has_ended.ok_or_else(|| Reply::refused("ERR No migrations ongoing"))
     }
 
     pub(super) fn fail_moves_to(&mut self, shard: Shard, now: u64) {

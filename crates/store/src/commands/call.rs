@@ -341,7 +341,7 @@ impl<'a> Call<'a> {
 
     /// Refuses an answer of so many bytes before it is made.
     pub(crate) fn check_room(&self, bytes: usize) -> Done {
-        (bytes <= self.room()).then_some(()).ok_or(Failure::TooLong)
+        (bytes <= self.room()).ok_or(Failure::TooLong)
     }
 
     /// How many bytes of entries a command may choose. With a [`Call::page`] the first entry is chosen

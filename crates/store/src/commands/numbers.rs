@@ -26,16 +26,8 @@ pub fn integer(word: &[u8]) -> Option<i64> {
 
 /// The digits of a whole number, without an allocation.
 pub(super) fn digits(number: i64) -> Bytes {
-    let mut text = [b'-'; 20];
-    let (mut at, mut rest) = (text.len(), number.unsigned_abs());
-    loop {
-        at -= 1;
-        text[at] = b'0' + (rest % 10).to_le_bytes()[0];
-        rest /= 10;
-        if rest == 0 {
-            return text[at - usize::from(number < 0)..].into();
-        }
-    }
+    let mut buffer = core::fmt::NumBuffer::new();
+    number.format_into(&mut buffer).as_bytes().into()
 }
 
 /// A number that may have a fraction, and may be infinite; never NaN.

@@ -251,7 +251,7 @@ pub(crate) fn little_endian(bytes: &[u8]) -> u64 {
 /// How many bytes a number needs.
 #[inline]
 pub(crate) fn width_of(number: u64) -> usize {
-    (u64::BITS - number.leading_zeros()).div_ceil(8) as usize
+    number.bit_width().div_ceil(8) as usize
 }
 
 /// Splits off what [`Writer::number`] wrote.

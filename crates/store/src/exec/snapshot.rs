@@ -209,7 +209,7 @@ impl Kv {
             self.space.database(*db).prefetch_ascending(&keys);
         }
         let are_new = (entries.drain(..)).all(|(db, entry)| self.space.add(db, entry.view()));
-        are_new.then_some(()).ok_or("a key comes twice")
+        are_new.ok_or("a key comes twice")
     }
 
     /// Returns an entry that is whole now, with its database.

@@ -71,7 +71,7 @@ impl<'a> Payload<'a> {
         let kind = input.byte()?;
         input.has_grown_strings = kind == super::kind::STRING && self.level >= level::FINGERPRINTS;
         read_value(&mut input, kind, self.version, sink)?;
-        self.body.is_empty().then_some(()).ok_or(Problem::Trailing)
+        self.body.is_empty().ok_or(Problem::Trailing)
     }
 }
 

@@ -183,5 +183,5 @@ fn read_group(input: &mut Input<'_>, kind: u8, sink: Sink<'_>) -> Read {
         };
         add(Some((b"", Consumer::default())), Some((id, &pending)))?;
     }
-    deliveries.is_empty().then_some(()).ok_or(UNOWNED)
+    deliveries.is_empty().ok_or(UNOWNED)
 }

@@ -52,7 +52,7 @@ fn shown(call: &Call) -> String {
 }
 
 fn require(holds: bool, what: impl FnOnce() -> String) -> Verdict {
-    holds.then_some(()).ok_or_else(what)
+    holds.ok_or_else(what)
 }
 
 /// Names the first call whose answers differ.

@@ -123,7 +123,7 @@ impl<W: Fn() -> bool> Encoder<W> {
             self.done.digest.add(&self.buffer);
         }
         self.buffer.clear();
-        ((self.is_wanted)().then_some(())).ok_or(BufferFull)
+        (self.is_wanted)().ok_or(BufferFull)
     }
 
     fn flush_if_full(&mut self) -> Result<(), BufferFull> {

@@ -165,7 +165,7 @@ impl<'a> Sketch<'a> {
             }
             (at, index) = (at + run.bytes, index + run.count);
         }
-        (index == REGISTERS).then_some(()).ok_or(CORRUPT)
+        (index == REGISTERS).ok_or(CORRUPT)
     }
 
     /// Replaces the registers. Unless `dense`, the string is sparse if it can be.

@@ -136,7 +136,7 @@ impl Heads {
         }
         heads.base = separator(1).number;
         let distance = separator(count - 1).number.wrapping_sub(heads.base);
-        heads.number_bits = u64::BITS - distance.leading_zeros();
+        heads.number_bits = distance.bit_width();
         if heads.number_bits < SPARSE {
             (1..count).for_each(|at| prefetch_bytes(separator(at).bytes));
             // Separators with the same number are in the order of their bytes.

@@ -32,7 +32,7 @@ impl Default for Scale {
 impl Scale {
     #[inline]
     fn between(low: u64, high: u64) -> Scale {
-        let bits = u64::BITS - (high - low).leading_zeros();
+        let bits = (high - low).bit_width();
         Scale(low & !0xff | u64::from(bits.saturating_sub(u8::BITS)))
     }
 
