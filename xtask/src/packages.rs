@@ -111,6 +111,43 @@ fn array(value: &Value) -> &[Value] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_vendored_bpf_asm_has_the_dependencies_of_the_workspace() {
+        let versions = |manifest: &str| -> Vec<(String, String)> {
+            let text = std::fs::read_to_string(crate::cargo::root().join(manifest)).unwrap();
+            let lines = text
+                .lines()
+                .skip_while(|line| !line.ends_with("dependencies]"));
+            let pairs = lines.filter_map(|line| {
+                let (name, rest) = line.split_once(" = ")?;
+                let rest = rest.trim_start_matches("{ version = ").strip_prefix('"')?;
+                Some((name.to_owned(), rest.split_once('"')?.0.to_owned()))
+            });
+            pairs.collect()
+        };
+        // A package's own line comes before the workspace's.
+        let ours = [
+            "bpf-asm/Cargo.toml",
+            "bpf-asm/macros/Cargo.toml",
+            "Cargo.toml",
+        ]
+        .map(versions)
+        .concat();
+        let vendored = [
+            "bpf-asm/template/vendored.toml.txt",
+            "bpf-asm/template/vendored-macros.toml.txt",
+        ]
+        .map(versions)
+        .concat();
+        assert!(vendored.len() > 8, "{vendored:?}");
+        for dependency in &vendored {
+            assert_eq!(
+                ours.iter().find(|it| it.0 == dependency.0),
+                Some(dependency)
+            );
+        }
+    }
     use serde_json::json;
 
     /// A described package that depends on another one.

@@ -1,4 +1,4 @@
-//! The crate `rbpf`. It has no atomics, so they become plain operations first; that is enough
+//! The crate `rbpf`. It lacks most atomics, so they become plain operations first; that is enough
 //! because no other program uses its memory.
 
 mod program;

@@ -48,9 +48,8 @@ impl Drop for Process {
 
 /// Cargo builds the examples with the tests of a package, unless only some tests are asked for.
 fn path_of(example: &str) -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    let profile = own.ancestors().nth(2).unwrap();
-    let path = profile.join("examples").join(example);
+    let command = PathBuf::from(env!("CARGO_BIN_EXE_electrode"));
+    let path = command.with_file_name("examples").join(example);
     assert!(
         path.exists(),
         "{} isn't built: give cargo test `--examples`, too",

@@ -122,7 +122,7 @@ nodes! {
     Expr visit_expr: Array Assign Async Await Binary Block Break Call Cast Closure Const Continue Field ForLoop Group If
         Index Infer Let Lit Loop Macro Match MethodCall Paren Path Range RawAddr Reference Repeat Return Struct Try
         TryBlock Tuple Unary Unsafe Verbatim While Yield;
-    Pat visit_pat: Ident Lit Macro Or Paren Path Range Reference Rest Slice Struct Tuple TupleStruct Type Verbatim Wild;
+    Pat visit_pat: Guard Ident Lit Macro Or Paren Path Range Reference Rest Slice Struct Tuple TupleStruct Type Verbatim Wild;
     Stmt visit_stmt: Expr Item Local Macro;
     Lit visit_lit: Bool Byte ByteStr CStr Char Float Int Str;
     UnOp visit_un_op: Deref Neg Not;

@@ -222,7 +222,9 @@ fn random_functions_load_and_agree_with_rustc_in_the_kernel() {
     }
     let mut loader = EbpfLoader::new();
     // A full log of a million instructions would take minutes in an emulator.
-    loader.verifier_log_level(aya::VerifierLogLevel::STATS);
+    loader
+        .btf(None)
+        .verifier_log_level(aya::VerifierLogLevel::STATS);
     let mut refused = Vec::new();
     for (case @ (seed, ..), program) in PROGRAMS.clone() {
         let main = program.main.clone();

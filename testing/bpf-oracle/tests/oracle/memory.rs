@@ -278,7 +278,9 @@ fn references_load_and_agree_with_rustc_in_the_kernel() {
         return;
     }
     let mut loader = aya::EbpfLoader::new();
-    loader.verifier_log_level(aya::VerifierLogLevel::STATS);
+    loader
+        .btf(None)
+        .verifier_log_level(aya::VerifierLogLevel::STATS);
     let problems = PROGRAMS.iter().filter_map(|(case, layout, program)| {
         let object = Object::new("GPL").program(program.clone());
         let mut ebpf = loader.load(&object.to_elf().unwrap()).unwrap();
