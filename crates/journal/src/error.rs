@@ -92,10 +92,13 @@ pub enum DiskError {
     /// There is a log on disk, but the replica was started in memory mode.
     #[error(
         "{0} has a log on disk, and without it this replica would forget what it acknowledged: \
-         start it with --durability disk, or move that directory away so that it recovers from the \
-         others"
+         start it with --durability adaptive or disk. To change to memory mode while the other replicas \
+         serve, move that directory away"
     )]
     InMemory(PathBuf),
+    /// The replica has run in memory mode since it wrote this log.
+    #[error("{0} is older than the state that was saved at the last stop")]
+    Outdated(PathBuf),
     /// There is a log, but not the promise that belongs to it.
     #[error(
         "{0} has a log on disk, but the file `promise` beside it is missing, and without it this \

@@ -22,6 +22,8 @@ pub struct Opening {
     pub start: Start,
     /// The op after which a new group begins.
     pub begins_at: OpNumber,
+    /// The [end](electrode_vr::SavedState::end) of the valid state of a stop in memory mode, if there is one.
+    pub stopped_at: Option<(View, OpNumber)>,
 }
 
 /// The content of a log that a start accepts.
@@ -37,8 +39,8 @@ pub enum Opened {
 }
 
 impl Opening {
-    /// Opens the log in `files`. If it is damaged and other replicas can restore it, `set_aside`
-    /// gets the damage, moves the files away, and returns an empty directory.
+    /// Opens the log in `files`. If it is damaged and other replicas can restore it, or is older than the state of the last stop,
+    /// `set_aside` gets the reason, moves the files away, and returns an empty directory.
     ///
     /// # Errors
     /// As [`DiskLog::open`] and `set_aside`. A group of one has a damaged log or none; the log has
@@ -49,7 +51,7 @@ impl Opening {
         set_aside: impl FnOnce(&DiskError) -> Result<F, DiskError>,
     ) -> Result<(DiskLog<F>, Opened), DiskError> {
         // Collecting the components drops the trailing slash.
-        let directory = files.path("").components().collect();
+        let directory: PathBuf = files.path("").components().collect();
         let (log, found) = match DiskLog::open_with(files, self.identity, true) {
             Err(damage @ DiskError::Damaged { .. }) => {
                 if self.alone || !kept(Rule::DamagedLogSetAside) {
@@ -58,9 +60,20 @@ impl Opening {
                 }
                 DiskLog::open(set_aside(&damage)?, self.identity)?
             }
+            Ok((log, Some(found))) if self.is_outdated(&found) => {
+                drop((log, found));
+                let reason = DiskError::Outdated(directory.clone());
+                DiskLog::open(set_aside(&reason)?, self.identity)?
+            }
             opened => opened?,
         };
         Ok((log, self.accept(found, directory)?))
+    }
+
+    fn is_outdated(self, found: &Found) -> bool {
+        let end = (found.stored.last_normal(), found.stored.op());
+        matches!(self.start, Start::Recover(promise) if promise.group == found.group)
+            && self.stopped_at.is_some_and(|stopped| stopped > end)
     }
 
     /// Compares the log with the promise.

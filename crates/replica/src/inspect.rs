@@ -115,10 +115,14 @@ fn state(state_dir: &Path, promise: Option<&Promised>) -> Result<Held, String> {
             is_incomplete: false,
         })
     };
-    if let Some(held) = log(state_dir, promise).map_err(damaged)? {
-        return Ok(held);
+    let logged = log(state_dir, promise).map_err(damaged)?;
+    let stopped = open_stopped(Directory::new(state_dir)).map_err(damaged)?;
+    if let Some(logged) = logged
+        && !matches!(&stopped, Stopped::Valid(_, state) if state.end() > logged.state.end())
+    {
+        return Ok(logged);
     }
-    match open_stopped(Directory::new(state_dir)).map_err(damaged)? {
+    match stopped {
         Stopped::Valid(about, state) => return held(Origin::Stop, about, *state),
         Stopped::Damaged(error) => return Err(damaged(error)),
         Stopped::Outdated => return Err("its replica has run since it last saved its state".into()),

@@ -152,11 +152,11 @@ pub(crate) fn refuse_leftover(state_dir: &Path, identity: Identity) -> Result<()
     }
 }
 
-/// Moves a damaged log aside, so that a person can look at it. The replica then begins a new one.
+/// Moves a log aside, so that a person can look at it. The replica then begins a new one.
 /// Returns the new path.
-fn set_aside(state_dir: &Path) -> Result<PathBuf, DiskError> {
+fn set_aside(state_dir: &Path, kind: &str) -> Result<PathBuf, DiskError> {
     let from = directory(state_dir);
-    let mut names = (1_u32..).map(|number| state_dir.join(format!("{DIRECTORY}.damaged-{number}")));
+    let mut names = (1_u32..).map(|number| state_dir.join(format!("{DIRECTORY}.{kind}-{number}")));
     let to = names
         .find(|path| !path.exists())
         .expect("some number is free");
@@ -193,12 +193,17 @@ impl Journal {
         let files = create(state_dir)?;
         let thread_failed = || failed("starting a thread for", &directory(state_dir));
         let room = Room::watch(state_dir, &directory(state_dir)).map_err(thread_failed())?;
-        let (mut log, mut opened) = opening.open(files.waiting_for(&room), |damage| {
-            let place = set_aside(state_dir)?;
-            tracing::error!(
-                "the log on disk is damaged: {damage}. This replica recovers from the others; the damaged log is in {}",
-                place.display()
-            );
+        let (mut log, mut opened) = opening.open(files.waiting_for(&room), |reason| {
+            if matches!(reason, DiskError::Outdated(_)) {
+                let place = set_aside(state_dir, "outdated")?;
+                tracing::warn!("{reason}, so this replica continues from that state; the log is in {}", place.display());
+            } else {
+                let place = set_aside(state_dir, "damaged")?;
+                tracing::error!(
+                    "the log on disk is damaged: {reason}. This replica recovers from the others; the damaged log is in {}",
+                    place.display()
+                );
+            }
             Ok(create(state_dir)?.waiting_for(&room))
         })?;
         let tail = tail::Tail::of(opening.identity.index, state_dir);

@@ -51,6 +51,61 @@ fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode(
 }
 
 #[test]
+fn a_log_that_is_put_back_after_a_time_in_memory_mode_yields_to_the_saved_state() {
+    setup::leave_out(
+        &[Part::Disk, Part::Shards],
+        "it moves one log, and changes the mode",
+    );
+    let mut group = started(3, DISK);
+    let rename = |group: &TestGroup, replica, from, to| {
+        let state = group.state_dir(replica);
+        std::fs::rename(state.join(from), state.join(to)).unwrap();
+    };
+    let set_mode = |group: &mut TestGroup, replica, mode: &str| {
+        let arguments = &mut group.launch_mut(replica).arguments;
+        let flag = arguments.iter().position(|it| it == DISK[0]).unwrap();
+        arguments[flag + 1] = mode.into();
+    };
+    for replica in 0..3 {
+        assert_eq!(group.terminate(replica), Some(0));
+        rename(&group, replica, "log", "old");
+        set_mode(&mut group, replica, "memory");
+        group.spawn(replica);
+        group.wait_equal();
+    }
+    put(&group, "k", "later");
+    group.wait_equal();
+    stop_all(&mut group);
+    let (state_dir, out) = (group.state_dir(0), directory(&group).join("backup"));
+    let back_up = || {
+        let (code, ..) = plain(&[
+            "backup",
+            "--state-dir",
+            text(&state_dir),
+            "--out",
+            text(&out),
+        ]);
+        assert_eq!(code, Some(0));
+        let bytes = std::fs::read(&out).unwrap();
+        remove_backup(&out);
+        bytes
+    };
+    let without_log = back_up();
+    for replica in 0..3 {
+        rename(&group, replica, "old", "log");
+        set_mode(&mut group, replica, "disk");
+    }
+    assert!(back_up() == without_log, "a backup has the later state");
+    for _ in 0..2 {
+        start_all(&mut group);
+        assert_eq!(get(&group, "k"), "later");
+        group.wait_equal();
+        kill_all(&mut group);
+    }
+    assert!(state_dir.join("log.outdated-1").is_dir());
+}
+
+#[test]
 fn a_saved_state_is_used_once_and_can_be_backed_up() {
     let mut group = started_in_memory(1, &[]);
     assert_eq!(group.terminate(0), Some(0));

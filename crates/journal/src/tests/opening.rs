@@ -29,6 +29,7 @@ fn start(files: Forgetful, start: Start, alone: bool) -> (Result<Opened, DiskErr
         alone,
         start,
         begins_at: OpNumber(0),
+        stopped_at: None,
     };
     let mut aside = false;
     let opened = opening.open(files, |_| {

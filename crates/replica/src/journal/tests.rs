@@ -30,6 +30,7 @@ fn open(state_dir: &Path) -> Result<(Journal, Option<Found>), DiskError> {
             view: View(1),
         }),
         begins_at: OpNumber(0),
+        stopped_at: None,
     };
     match Journal::open(state_dir, opening, &Limits::default())? {
         (journal, Opened::Resumed(found)) => Ok((journal, Some(found))),
@@ -339,7 +340,7 @@ fn a_replica_in_memory_does_not_ignore_a_log() {
     }
     let error = super::refuse_leftover(directory.path(), IDENTITY).unwrap_err();
     assert!(error.to_string().contains("--durability disk"), "{error}");
-    let aside = super::set_aside(directory.path()).unwrap();
+    let aside = super::set_aside(directory.path(), "damaged").unwrap();
     assert!(aside.ends_with("log.damaged-1") && aside.exists());
     super::refuse_leftover(directory.path(), IDENTITY).unwrap();
 }

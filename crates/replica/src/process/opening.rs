@@ -156,6 +156,7 @@ pub(super) fn open_journal(
         alone: members.is_alone() && !resumes,
         start,
         begins_at,
+        stopped_at: saved.filter(|_| resumes).map(SavedState::end),
     };
     let (journal, opened) = Journal::open(state_dir, opening, &options.limits)?;
     let Opened::Resumed(found) = opened else {

@@ -68,6 +68,7 @@ impl World {
             alone: Members::of(epoch, identity.index).is_alone(),
             start,
             begins_at: OpNumber(0),
+            stopped_at: None,
         };
         if !self.machines[node].disk.damaged && self.random.chance(100) {
             self.start_another_release(node);

@@ -97,6 +97,12 @@ impl SavedState {
         OpNumber(self.checkpoint.op.0 + self.tail.entries.len() as u64)
     }
 
+    /// Its last normal view and its last op. Of two states of one replica, the later one has the greater pair.
+    #[must_use]
+    pub fn end(&self) -> (View, OpNumber) {
+        (self.tail.last_normal, self.op())
+    }
+
     /// Executes it on a new state machine, outside any group, and returns the resulting state.
     ///
     /// # Errors
