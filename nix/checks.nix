@@ -97,8 +97,7 @@ in
   bpf-objects = self.packages.${pkgs.stdenv.hostPlatform.system}.bpf-objects;
 
   clippy =
-    cargo "clippy"
-      rust.tools
+    cargo "clippy" rust.tools
       "cargo clippy --offline --workspace --all-targets --features bpf-asm/cli,electrode/testing -- -D warnings";
 
   rustfmt = cargo "rustfmt" rust.tools "cargo fmt --all --check";

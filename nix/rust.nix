@@ -21,7 +21,8 @@ let
     buildPackages.fetchurl {
       url = "https://static.rust-lang.org/dist/rust-${version}-${triple}.tar.xz";
       sha256 =
-        hashes.${triple} or (throw "Electrode for ${triple} needs a nixpkgs with Rust ${required} or later");
+        hashes.${triple}
+          or (throw "Electrode for ${triple} needs a nixpkgs with Rust ${required} or later");
     };
   build = stdenv.buildPlatform.rust.rustcTarget;
   host = stdenv.hostPlatform.rust.rustcTarget;
@@ -29,7 +30,12 @@ let
   toolchain = buildPackages.stdenv.mkDerivation {
     pname = "rust-toolchain";
     inherit version;
-    srcs = map release (lib.unique [ build host ]);
+    srcs = map release (
+      lib.unique [
+        build
+        host
+      ]
+    );
     sourceRoot = ".";
     nativeBuildInputs = [ buildPackages.pkgsBuildBuild.autoPatchelfHook ];
     buildInputs = [
@@ -59,10 +65,16 @@ in
 if lib.versionAtLeast buildPackages.rustc.version required then
   {
     platform = rustPlatform;
-    tools = with buildPackages; [ cargo clippy rustc rustfmt ];
+    tools = with buildPackages; [
+      cargo
+      clippy
+      rustc
+      rustfmt
+    ];
   }
 else
-  assert lib.assertMsg (lib.versionAtLeast version required) "nix/rust.nix needs Rust ${required}, as in Cargo.toml";
+  assert lib.assertMsg (lib.versionAtLeast version required)
+    "nix/rust.nix needs Rust ${required}, as in Cargo.toml";
   {
     platform = makeRustPlatform {
       cargo = toolchain;
