@@ -86,16 +86,16 @@ fn a_log_that_is_put_back_after_a_time_in_memory_mode_yields_to_the_saved_state(
             text(&out),
         ]);
         assert_eq!(code, Some(0));
-        let bytes = std::fs::read(&out).unwrap();
+        let (_, state) = electrode_replica::saved::open(&out).unwrap();
         remove_backup(&out);
-        bytes
+        state.op()
     };
     let without_log = back_up();
     for replica in 0..3 {
         rename(&group, replica, "old", "log");
         set_mode(&mut group, replica, "disk");
     }
-    assert!(back_up() == without_log, "a backup has the later state");
+    assert_eq!(back_up(), without_log, "a backup has the later state");
     for _ in 0..2 {
         start_all(&mut group);
         assert_eq!(get(&group, "k"), "later");
