@@ -92,7 +92,7 @@ pub enum DiskError {
     /// There is a log on disk, but the replica was started in memory mode.
     #[error(
         "{0} has a log on disk, and without it this replica would forget what it acknowledged: \
-         start it with --durability adaptive or disk. To change to memory mode while the other replicas \
+         start it with --durability disk or adaptive. To change to memory mode while the other replicas \
          serve, move that directory away"
     )]
     InMemory(PathBuf),
