@@ -2,6 +2,8 @@
 //! being a replica whose disk answers. At other times the primary's Prepares are lost though it is
 //! heard. Then another replica has to lead.
 
+use electrode_vr::Status;
+
 use super::{DECIDES, DISKS, MENDED_IN, PROGRESS, Rule, broken, checked, ended, run_for};
 use crate::checks::Violation;
 use crate::plan::MS;
@@ -75,8 +77,14 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
 fn await_laggards(world: &mut World) -> Result<(), Violation> {
     let deadline = world.now + MENDED_IN;
     let lags = |world: &World| {
-        let mut processes = (0..world.plan.replicas).filter_map(|node| world.process(node));
-        processes.any(|process| process.core().is_catching_up())
+        let cores =
+            || (0..world.plan.replicas).filter_map(|node| Some(world.process(node)?.core()));
+        let states: Vec<_> = cores().map(|core| core.snapshot()).collect();
+        // In a view change no replica reports that it catches up, though it may need a checkpoint.
+        let bases = states.iter().map(|it| it.op.0 - it.log_entries as u64);
+        let base = bases.max().unwrap_or(0);
+        cores().any(|core| core.is_catching_up())
+            || (states.iter()).any(|it| it.status == Status::ViewChange && it.commit.0 < base)
     };
     while lags(world) {
         if world.now >= deadline {
