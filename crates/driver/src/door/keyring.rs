@@ -1,7 +1,5 @@
 //! The group's keys, and whether this replica encrypts with them.
 
-use std::collections::VecDeque;
-
 use electrode_vr::Message;
 use electrode_wire::admission::Refusal;
 use electrode_wire::cipher::is_encrypted;
@@ -9,9 +7,6 @@ use electrode_wire::{
     Cipher, DecodeError, Envelope, HEADER_BYTES, Key, Keys, Packet, Salts, decode, encode_message,
     read_verified, write_message,
 };
-
-/// So many former keys still decrypt what the kernel has stored.
-const RETIRED: usize = 4;
 
 /// Whether a replica encrypts. It never goes back to an earlier one of these while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +28,8 @@ pub(super) struct Keyring {
     pub(super) salts: Salts,
     /// Those of `keys`, the own one first.
     ciphers: [Option<Cipher>; 2],
-    retired: VecDeque<Cipher>,
+    /// Former keys decrypt only what the kernel has stored. Nothing bounds how many change while a record waits in the ring.
+    retired: Vec<Cipher>,
     /// The cleartext of the last encrypted message.
     clear: Vec<u8>,
 }
@@ -45,7 +41,7 @@ impl Keyring {
             encryption: Encryption::Off,
             salts,
             ciphers: [None, None],
-            retired: VecDeque::new(),
+            retired: Vec::new(),
             clear: Vec::new(),
         };
         keyring.set_keys(keys);
@@ -67,8 +63,6 @@ impl Keyring {
             let old = old.filter(|it| self.cipher_of(it.secret()).is_none());
             self.retired.extend(old);
         }
-        self.retired
-            .drain(..self.retired.len().saturating_sub(RETIRED));
         self.keys = keys;
     }
 
@@ -179,7 +173,11 @@ impl Keyring {
         if !is_encrypted(bytes) || self.ciphers[0].is_none() {
             return read_verified(bytes);
         }
-        let mut all = self.ciphers.iter().flatten().chain(&self.retired);
+        let mut all = self
+            .ciphers
+            .iter()
+            .flatten()
+            .chain(self.retired.iter().rev());
         match all.any(|it| it.decrypt(bytes, &mut self.clear).is_ok()) {
             true => read_verified(&self.clear),
             false => Err(DecodeError::WrongCheck),

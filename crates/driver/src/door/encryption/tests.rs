@@ -137,7 +137,7 @@ fn a_record_of_the_ring_opens_after_its_key_is_gone_but_a_datagram_does_not() {
     );
     backup.set_keys(Key([8; 16]).into());
     backup.set_keys(Key([8; 16]).into());
-    backup.set_keys(Key([9; 16]).into());
+    (9..40).for_each(|byte| backup.set_keys(Key([byte; 16]).into()));
     assert_eq!(backup.stored(&record).unwrap(), Some(prepare()));
     assert!(backup.open(&record, Some(address(0))).is_err());
 }
