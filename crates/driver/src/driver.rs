@@ -141,6 +141,8 @@ pub struct Driver<'m> {
     gate: Option<Gate>,
     /// Datagrams that came while the gate was closed, oldest first.
     held: VecDeque<Received>,
+    /// Whether a request to hand over waits for the gate.
+    hands_over: bool,
     chunks: chunks::Chunks,
     /// More of the log may be durable than the core was told.
     disk_rang: bool,
@@ -234,6 +236,7 @@ impl<'m> Driver<'m> {
             effects: VecDeque::new(),
             gate: None,
             held: VecDeque::new(),
+            hands_over: false,
             chunks: chunks::Chunks::default(),
             disk_rang: false,
             executing_turns: 0,
@@ -296,6 +299,7 @@ impl<'m> Driver<'m> {
             }
             self.look_at_disk(system)?;
             self.look_at_outvoted(system)?;
+            self.give_hand_over(system)?;
             let acked = self.give_acks(system)?;
             if self.core.has_ops_to_execute() {
                 system.flush(&mut self.door);
@@ -390,8 +394,16 @@ impl<'m> Driver<'m> {
     pub fn hand_over<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
         self.recall(system)?;
         self.now = system.now();
-        self.step(system, Input::HandOver)?;
+        self.hands_over = true;
+        self.give_hand_over(system)?;
         system.flush(&mut self.door);
+        Ok(())
+    }
+
+    fn give_hand_over<Y: System>(&mut self, system: &mut Y) -> Result<(), Y::Error> {
+        if self.gate.is_none() && std::mem::take(&mut self.hands_over) {
+            self.step(system, Input::HandOver)?;
+        }
         Ok(())
     }
 

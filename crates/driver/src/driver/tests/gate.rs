@@ -35,6 +35,27 @@ fn said(paper: &Paper, what: &str) -> usize {
 }
 
 #[test]
+fn a_request_to_hand_over_waits_for_the_gate() {
+    let (mut driver, mut paper) = waiting();
+    let given = |paper: &Paper| {
+        let lines = paper.lines.iter();
+        lines
+            .filter(|(kind, text)| *kind == "given" && text.contains("HandOver"))
+            .count()
+    };
+    driver.hand_over(&mut paper).unwrap();
+    assert_eq!(given(&paper), 0);
+    paper.hangs = false;
+    let ready = Ready {
+        socket: false,
+        disk: true,
+    };
+    driver.turn(&mut paper, ready).unwrap();
+    turn(&mut driver, &mut paper).unwrap();
+    assert_eq!(given(&paper), 1, "{:?}", paper.lines);
+}
+
+#[test]
 fn nothing_of_a_view_is_said_before_its_promise_is_on_disk_and_the_thread_goes_on() {
     let (mut driver, mut paper) = waiting();
     assert_eq!(driver.gate().unwrap().promise.unwrap().view, View(1));
