@@ -728,6 +728,14 @@ fn settle(world: &mut World, caught_up: &mut CaughtUp) -> Result<(), Violation> 
         world.run_until(world.now + 100 * MS);
         checked(world)?;
     }
+    // After losses a backup repeats its request for state only every few election timeouts (rule 44),
+    // and a deferred snapshot advances by one poll for each request.
+    let polls = (world.plan.snapshot_polls.as_ref()).map_or(0, |polls| polls.end);
+    let deadline = world.now + polls * 4 * world.plan.timing.view_change;
+    while world.now < deadline && (0..world.plan.replicas).any(|node| lags(world, node)) {
+        world.run_until(world.now + 100 * MS);
+        checked(world)?;
+    }
     checked(world)
 }
 

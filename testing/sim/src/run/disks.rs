@@ -73,18 +73,13 @@ pub(super) fn demand(world: &mut World) -> Result<(), Violation> {
     super::demand_progress(world)
 }
 
-/// Waits until no backup is far behind. Such a backup is one failure, and f hung disks would be too many beside it.
+/// Waits until no backup is far behind, and no view changes. Either is one failure, and f hung disks would be too many beside it.
 fn await_laggards(world: &mut World) -> Result<(), Violation> {
     let deadline = world.now + MENDED_IN;
     let lags = |world: &World| {
-        let cores =
-            || (0..world.plan.replicas).filter_map(|node| Some(world.process(node)?.core()));
-        let states: Vec<_> = cores().map(|core| core.snapshot()).collect();
-        // In a view change no replica reports that it catches up, though it may need a checkpoint.
-        let bases = states.iter().map(|it| it.op.0 - it.log_entries as u64);
-        let base = bases.max().unwrap_or(0);
-        cores().any(|core| core.is_catching_up())
-            || (states.iter()).any(|it| it.status == Status::ViewChange && it.commit.0 < base)
+        let mut cores =
+            (0..world.plan.replicas).filter_map(|node| Some(world.process(node)?.core()));
+        cores.any(|core| core.is_catching_up() || core.summary().status == Status::ViewChange)
     };
     while lags(world) {
         if world.now >= deadline {
