@@ -40,7 +40,7 @@ fn a_request_to_hand_over_waits_for_the_gate() {
     let given = |paper: &Paper| {
         let lines = paper.lines.iter();
         lines
-            .filter(|(kind, text)| *kind == "given" && text.contains("HandOver"))
+            .filter(|(kind, text)| *kind == "given" && text == "hand over")
             .count()
     };
     driver.hand_over(&mut paper).unwrap();
