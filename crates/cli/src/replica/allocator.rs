@@ -23,6 +23,9 @@ const WHILE_FREEING: (u64, u64) = (3_000_000, 4);
 /// After so many milliseconds any thread that frees memory returns it, so they are more than a period.
 const PURGE_DELAY_MS: std::ffi::c_long = 5000;
 
+/// The thread that frees a block of so many KiB returns it at once. No block has that size.
+const PURGED_AT_ONCE_KIB: std::ffi::c_long = 1 << 30;
+
 static IS_DUE: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
@@ -39,10 +42,15 @@ fn collect(purges: bool) {
 
 /// Starts the thread that does it. Returning a gigabyte would stall the replica's own.
 pub(super) fn return_freed_memory() -> io::Result<()> {
-    // SAFETY: it stores one number, and mimalloc works with the old or the new one.
+    // SAFETY: each call stores one number, and mimalloc works with the old or the new one.
     #[allow(unsafe_code, reason = "the crate has no safe wrapper")]
     unsafe {
         libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_purge_delay, PURGE_DELAY_MS);
+        libmimalloc_sys::mi_option_set(libmimalloc_sys::mi_option_arena_purge_mult, 1);
+        libmimalloc_sys::mi_option_set(
+            libmimalloc_sys::mi_option_arena_purge_immediate_size,
+            PURGED_AT_ONCE_KIB,
+        );
     }
     let work = || {
         // mimalloc ignores the call in a thread that has never allocated.
