@@ -242,7 +242,7 @@ fn members<'s>(
 /// Takes the steps for storing or removing the members with these ranks.
 fn spend(call: &mut Call<'_>, sorted: SortedRef<'_>, ranks: &Range<usize>) -> Done {
     call.spend(2 * ranks.len())?;
-    call.spend_bytes(members(sorted, ranks).map(|rank| rank.member.len()).sum())
+    call.spend_bytes(sorted.lengths(ranks).sum())
 }
 
 fn answer(space: &Keyspace, call: &mut Call<'_>, fixed: Option<(By, bool)>) -> Done {
@@ -303,13 +303,13 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     if let Some(sorted) = space.read::<Sorted>(call.words[2])? {
         let ranks = query.ranks(sorted);
         spend(call, sorted, &ranks)?;
-        let lengths = members(sorted, &ranks).map(|rank| rank.member.len());
+        let lengths = sorted.lengths(&ranks);
         call.check_replacing(
             space,
             call.words[1],
             space.estimate().of_elements(OF_SORTED, lengths),
         )?;
-        part = Sorted::of(&members(sorted, &ranks).collect::<Vec<_>>());
+        part = Sorted::of(members(sorted, &ranks), ranks.len());
     }
     let count = part.len();
     replace(space, call.words[1], part, count);

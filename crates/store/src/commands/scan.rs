@@ -174,7 +174,7 @@ impl<'a> Options<'a> {
         name: impl Fn(V) -> N,
     ) -> Done<(u64, Vec<V>)> {
         let cursor_of = |row| hash(row) >> LEFT_OUT;
-        let mut found = Vec::with_capacity(self.count.min(FEW));
+        let mut found = Vec::with_capacity(self.count.min(8 * FEW));
         let (mut room, mut last) = (MAX_RESULT_BYTES / 2, None);
         for (looked, row) in rows.enumerate() {
             // Elements that the cursor can't tell apart stay together.
@@ -208,13 +208,17 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
+    let names = space.names();
     // One more gives the cursor.
-    let rows = (space.names()).rows_from(options.start(), options.count + 1);
+    let rows = names.rows_from(options.start(), options.count + 1);
     let (cursor, mut rows) = options.page_by(
         call,
         rows,
-        (|(hash, _)| hash, |(_, raw)| EntryRow::key(raw).len()),
-        |(_, raw)| EntryRow::key(raw).whole(),
+        (
+            |raw| names.order_of_row(raw),
+            |raw| EntryRow::key(raw).len(),
+        ),
+        |raw| EntryRow::key(raw).whole(),
     )?;
     let has_deadlines = space.has_deadlines();
     let is_wanted = |entry: Entry<'_>| {
@@ -222,12 +226,12 @@ fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
         (options.kind).is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))
             && !entry.has_expired(space.clocks())
     };
-    rows.retain(|(_, raw)| {
+    rows.retain(|raw| {
         (options.kind.is_none() && !has_deadlines || is_wanted(EntryRow::read(*raw)))
             && !space.hides(space.selected(), EntryRow::key(*raw))
     });
     begin(call, cursor, rows.len())?;
-    (rows.iter()).try_for_each(|(_, raw)| call.bulk(&EntryRow::key(*raw).whole()))
+    (rows.iter()).try_for_each(|raw| call.bulk(&EntryRow::key(*raw).whole()))
 }
 
 fn hscan(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -272,7 +272,7 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
         call.words[1],
         space.estimate().of_elements(OF_SORTED, lengths),
     )?;
-    let sorted = Sorted::of(&found);
+    let sorted = Sorted::of(found.iter().copied(), found.len());
     let count = sorted.len();
     replace(space, call.words[1], sorted, count);
     call.count(count)

@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
-use std::sync::Arc;
 
 use foldhash::fast::FixedState;
+use triomphe::Arc;
 
 /// Most creations that are remembered.
 const CREATIONS: usize = 1 << 18;

@@ -10,6 +10,8 @@ mod expiry;
 mod fields;
 mod journal;
 mod key;
+mod leaves;
+mod marker_tree;
 mod markers;
 mod names;
 mod savepoint;

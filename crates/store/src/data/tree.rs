@@ -7,9 +7,11 @@
 //! aren't persistent. Clones share nodes, and a node is copied when one of them changes it. So
 //! cloning a large tree takes no longer than cloning a small one.
 
+mod build;
 mod compare;
 mod expiring;
 mod hints;
+mod ids;
 mod index;
 mod leaf;
 mod node;
@@ -30,8 +32,10 @@ use super::allocated::Allocated;
 use super::defrag::{Pass, Relocate};
 use super::element::{Element, IN_LEAF, Writer};
 
+pub(crate) use build::Written;
 pub(crate) use expiring::Expiring;
 use expiring::Summaries;
+pub(crate) use ids::{LeafId, Observer};
 pub(crate) use index::SortKey;
 use leaf::{Growth, Leaf};
 pub(crate) use leaf::{Run, bisect};
@@ -397,7 +401,17 @@ impl<T: Row> Tree<T> {
 
     #[inline(always)]
     fn change(&mut self, place: &TreePath, change: impl FnOnce(&mut Leaf<T>, usize) -> Growth) {
-        self.change_with(place, None, |leaf, at| {
+        self.change_observed(place, None, change);
+    }
+
+    #[inline(always)]
+    fn change_observed(
+        &mut self,
+        place: &TreePath,
+        observer: Option<&mut (dyn Observer<T> + 'static)>,
+        change: impl FnOnce(&mut Leaf<T>, usize) -> Growth,
+    ) {
+        self.change_with(place, (None, observer), |leaf, at| {
             let growth = change(leaf, at);
             leaf.set_sum(None);
             growth
@@ -409,13 +423,23 @@ impl<T: Row> Tree<T> {
     fn change_with(
         &mut self,
         place: &TreePath,
-        term: Option<Term<'_, T>>,
+        (term, observer): (
+            Option<Term<'_, T>>,
+            Option<&mut (dyn Observer<T> + 'static)>,
+        ),
         change: impl FnOnce(&mut Leaf<T>, usize) -> Growth,
     ) {
         let mut change = Some(change);
         let apply =
             &mut |leaf: &mut Leaf<T>, at| change.take().expect("a place has one leaf")(leaf, at);
-        self.change_by(place, &mut Change { apply, term });
+        self.change_by(
+            place,
+            &mut Change {
+                apply,
+                term,
+                observer,
+            },
+        );
     }
 
     fn change_by(&mut self, place: &TreePath, change: &mut Change<'_, T>) {
@@ -454,8 +478,19 @@ impl<T: Row> Tree<T> {
 
     /// Inserts a row at a place; in a sorted tree the one that [`Tree::find`] gave, or the end.
     pub(crate) fn insert(&mut self, place: &TreePath, view: T::View<'_>) {
+        self.insert_observed(place, None, view);
+    }
+
+    pub(crate) fn insert_observed(
+        &mut self,
+        place: &TreePath,
+        observer: Option<&mut (dyn Observer<T> + 'static)>,
+        view: T::View<'_>,
+    ) {
         Tree::<T>::write_row(view, |row, spill| {
-            self.change(place, |leaf, at| leaf.insert(at, place.tag, row, spill))
+            self.change_observed(place, observer, |leaf, at| {
+                leaf.insert(at, place.tag, row, spill)
+            })
         });
     }
 
@@ -478,7 +513,17 @@ impl<T: Row> Tree<T> {
         place: &TreePath,
         change: impl FnOnce(Raw<'_, T::Spill>, &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
     ) {
-        self.change(place, |leaf, at| leaf.update(at, change));
+        self.update_observed(place, None, change);
+    }
+
+    #[inline]
+    pub(crate) fn update_observed(
+        &mut self,
+        place: &TreePath,
+        observer: Option<&mut (dyn Observer<T> + 'static)>,
+        change: impl FnOnce(Raw<'_, T::Spill>, &mut Option<T::Spill>, &mut Writer) -> [u64; 2],
+    ) {
+        self.change_observed(place, observer, |leaf, at| leaf.update(at, change));
     }
 
     /// Replaces the row at a place by one with the same key.
@@ -491,8 +536,16 @@ impl<T: Row> Tree<T> {
 
     /// Removes the row at a place, and returns its spill.
     pub(crate) fn remove(&mut self, place: &TreePath) -> Option<T::Spill> {
+        self.remove_observed(place, None)
+    }
+
+    pub(crate) fn remove_observed(
+        &mut self,
+        place: &TreePath,
+        observer: Option<&mut (dyn Observer<T> + 'static)>,
+    ) -> Option<T::Spill> {
         let mut removed = None;
-        self.change(place, |leaf, at| {
+        self.change_observed(place, observer, |leaf, at| {
             leaf.remove(at..at + 1, |spill| removed = Some(spill))
         });
         removed
@@ -535,22 +588,6 @@ impl<T: Row> Tree<T> {
             growth
         });
         position
-    }
-
-    /// A tree of rows that are in order.
-    pub(crate) fn of<'a>(rows: impl Iterator<Item = T::View<'a>>) -> Tree<T> {
-        Tree::written(rows.map(|row| move |out: &mut Writer| T::write(row, out)))
-    }
-
-    /// The same for rows that write themselves as [`Row::write`] does. It fills a leaf at a time.
-    pub(crate) fn written(
-        rows: impl Iterator<Item: FnOnce(&mut Writer) -> Option<T::Spill>>,
-    ) -> Tree<T> {
-        let (mut tree, mut rows) = (Tree::default(), rows.peekable());
-        while rows.peek().is_some() {
-            tree.change(&tree.place(tree.count), |leaf, _| leaf.fill(&mut rows));
-        }
-        tree
     }
 
     /// Whether something is only in this clone of it: to free that may take long.

@@ -90,7 +90,7 @@ impl Summary {
     }
 }
 
-/// The names are left out: their sections depend on the order of the changes.
+/// The names are left out: their leaves depend on the order of the changes.
 impl PartialEq for Database {
     fn eq(&self, other: &Database) -> bool {
         (&self.summary, &self.entries) == (&other.summary, &other.entries)
@@ -233,13 +233,10 @@ impl Database {
         }
         let seen = self.entries.prefetch(keys, purpose);
         if purpose == Purpose::Remove {
-            self.names.prefetch(keys, false);
+            self.names.prefetch(keys.iter());
         } else if purpose == Purpose::Write && seen[..keys.len()].iter().any(Option::is_none) {
             let missing = keys.iter().zip(&seen).filter(|(_, row)| row.is_none());
-            self.names.prefetch(
-                &missing.map(|(key, _)| *key).collect::<Together<_>>(),
-                false,
-            );
+            self.names.prefetch(missing.map(|(key, _)| key));
         }
         seen
     }
@@ -251,7 +248,7 @@ impl Database {
 
     /// Prepares for [`TOGETHER`] new keys that come in order. Only their names go to places far apart.
     pub(crate) fn prefetch_ascending(&self, keys: &[SortKey<'_>]) {
-        self.names.prefetch(keys, true);
+        self.names.prefetch(keys.iter());
     }
 
     /// The keys from one on, in the order of their bytes.
@@ -273,8 +270,8 @@ impl Database {
         let times = self.summary.count(&entry, bulk, 1);
         self.summary
             .schedule(entry.name(&key), Times::default(), times);
-        self.entries.insert(place, entry);
-        self.names.add(&key, &self.entries);
+        self.names.add(&key, place, &self.entries);
+        (self.entries).insert_observed(place, Some(&mut self.names), entry);
     }
 
     /// Replaces an entry by one with the same key. `inspect` gets the old one.
@@ -286,7 +283,7 @@ impl Database {
         entry: Entry<'_>,
         inspect: impl FnOnce(&Entry<'_>),
     ) {
-        self.entries.update(place, |raw, spill, out| {
+        (self.entries).update_observed(place, Some(&mut self.names), |raw, spill, out| {
             let old = Entry {
                 key: entry.key,
                 ..EntryRow::read(raw.with(spill.as_ref()))
@@ -330,7 +327,7 @@ impl Database {
         bulk: BulkAfter,
         change: &mut dyn FnMut(&mut OwnedEntry<()>),
     ) {
-        self.entries.update(place, |raw, spill, out| {
+        (self.entries).update_observed(place, Some(&mut self.names), |raw, spill, out| {
             let (long_key, mut rest) = EntryRow::take(raw, spill.take());
             let key = EntryRow::short_key(raw).or(long_key.as_deref().map(Key::of));
             let key = key.expect("a row has its key, or has spilled it").whole();
@@ -353,11 +350,14 @@ impl Database {
         let times = self.summary.count(&self.entries.item(place), bulk, -1);
         self.summary
             .schedule(Element::Text(key), times, Times::default());
-        if let Some(spill) = self.entries.remove(place) {
+        self.names.remove(key, place, &self.entries);
+        if let Some(spill) = self.entries.remove_observed(place, Some(&mut self.names)) {
             forget(spill.into_value());
         }
         self.summary.finish(&self.entries);
-        self.names.remove(key, &self.entries);
+        if self.entries.is_empty() && self.names.has_grown() {
+            *self = self.emptied();
+        }
     }
 
     /// Frees this clone. A large database is freed by another thread, unless most of it is shared.

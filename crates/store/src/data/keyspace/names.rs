@@ -1,128 +1,61 @@
 //! A database's keys in the order of their hashes, for SCAN and RANDOMKEY.
 //!
-//! Those commands are rare, and every key pays for this index. So it stores no keys. The entries are divided into
-//! numbered *sections* of neighbours, and each key has a *marker* of 8 bytes: the upper half of its hash, its tag, and
-//! its section. A reader finds the key among the few rows of that section that have the tag.
+//! Those commands are rare, and every key pays for this index. So it stores no keys. Each key has a *marker* of 8 bytes:
+//! the upper half of its hash, its tag, and the ID of its leaf among the entries. A reader finds the key in that leaf
+//! by its tag, and needs its hash only if several rows have that tag.
 //!
 //! In a cluster a hash begins with the key's slot, so the index also finds a slot's keys.
 
 use super::entry::{EntryRow, Spill};
-use super::key::{Key, WholeKey};
-use super::markers::{ID, Id, Markers};
+use super::key::WholeKey;
+use super::leaves::Leaves;
+use super::marker_tree::ID_BITS;
+use super::markers::Markers;
 use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::element::{Element, Writer, little_endian};
-use crate::data::numbered::ByName;
 use crate::data::tree::{
-    Raw, Row, SortKey, TOGETHER, Tags, Together, Tree, TreePath, shortest_above,
+    LeafId, Observer, Raw, Run, SortKey, TOGETHER, Together, Tree, TreePath, prefetch,
 };
-use crate::data::value::{Bytes, hash_of};
+use crate::data::value::hash_of;
 use crate::slot::{SLOTS, slot_of};
 
-/// A section with more keys is split, and one with fewer is joined with the one before.
-const MOST: usize = 96;
-const LEAST: usize = 12;
-
-/// With so many sections no more are split, so a free ID is found quickly. That takes about a billion keys.
-const MOST_SECTIONS: usize = 7 << (8 * ID - 3);
-
-/// The section that starts at the empty key. It is never removed.
-const FIRST: Id = [0; ID];
+/// A marker has the remainder of its leaf's ID by this number. With more leaves, which takes about 400 million keys,
+/// a reader looks into each leaf with that remainder.
+const IDS: usize = if cfg!(test) { 512 } else { 1 << ID_BITS };
 
 /// The lowest hash of a slot's keys, in the order of the slots.
 pub(crate) fn first_of_slot(slot: u16) -> u64 {
     u64::from(slot) << (u64::BITS - SLOTS.ilog2())
 }
 
-/// The lowest number of a marker for this hash.
+/// The lowest number of a marker for this hash, or for this marker's.
 #[inline]
 fn lowest_for(hash: u64) -> u64 {
     hash >> 32 << u8::BITS
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Section {
-    id: Id,
-    /// The number of its keys.
-    count: usize,
-}
-
-impl Section {
-    fn of(number: u64) -> Section {
-        let [a, b, c, ..] = number.to_le_bytes();
-        Section {
-            id: [a, b, c],
-            count: (number >> (8 * ID)) as usize,
-        }
-    }
-
-    fn number(self) -> u64 {
-        (self.count as u64) << (8 * ID) | little_endian(&self.id)
-    }
-}
-
-/// A section's ID and its start. IDs come from hashes, so a tag finds the row without a binary search.
-#[derive(Clone, Debug)]
-struct Start;
-
-impl Start {
-    #[inline(always)]
-    fn number_of(id: &[u8]) -> u64 {
-        little_endian(id) << (u64::BITS as usize - 8 * ID)
-    }
-}
-
-impl Row for Start {
-    type View<'a> = (&'a [u8], Element<'a>);
-    type Spill = Bytes;
-    const TAGS: Tags = Tags::Ordered;
-
-    #[inline]
-    fn read(raw: Raw<'_, Bytes>) -> Self::View<'_> {
-        (&raw.bytes[..ID], Start::name(raw))
-    }
-
-    fn write((id, start): Self::View<'_>, out: &mut Writer) -> Option<Bytes> {
-        out.put(id);
-        out.cell(start)
-    }
-
-    /// No snapshot has these.
-    fn bytes(_: Raw<'_, Bytes>) -> u64 {
-        0
-    }
-
-    #[inline(always)]
-    fn number(raw: Raw<'_, Bytes>) -> u64 {
-        Start::number_of(&raw.bytes[..ID])
-    }
-
-    #[inline(always)]
-    fn name(raw: Raw<'_, Bytes>) -> Element<'_> {
-        Element::read(&raw.bytes[ID..], raw.spill)
-    }
+#[inline]
+fn marker_of(number: u64, leaf: LeafId) -> u64 {
+    number << ID_BITS | u64::from(leaf) % IDS as u64
 }
 
 /// The index. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Index {
     markers: Markers,
-    /// By their starts. Each has the keys from there up to the next one's start.
-    sections: Tree<ByName>,
-    /// Those starts by ID.
-    starts: Tree<Start>,
+    leaves: Leaves,
     by_slots: bool,
 }
 
 impl Allocated for Index {
     fn allocated(&self) -> usize {
-        self.markers.allocated() + self.sections.allocated() + self.starts.allocated()
+        self.markers.allocated() + self.leaves.allocated()
     }
 }
 
 impl Relocate for Index {
     fn relocate(&mut self, pass: &mut Pass) {
-        pass.all(&mut [&mut self.markers, &mut self.sections, &mut self.starts]);
+        pass.all(&mut [&mut self.markers, &mut self.leaves]);
     }
 }
 
@@ -135,25 +68,24 @@ impl Index {
         }
     }
 
-    fn marker_of(&self, key: &[u8]) -> SortKey<'static> {
-        SortKey::new(
-            lowest_for(self.order_of(key)) | u64::from(SortKey::of(key).tag()),
-            &[],
-        )
+    /// The number of a key's marker.
+    #[inline]
+    fn number_of(&self, key: &[u8], tag: Option<u8>) -> u64 {
+        lowest_for(self.order_of(key)) | u64::from(tag.unwrap_or_else(|| SortKey::of(key).tag()))
+    }
+
+    fn numbers_in(&self, leaf: Run<'_, EntryRow>) -> impl Iterator<Item = u64> {
+        let tags = leaf.page.tags().iter().enumerate();
+        tags.map(move |(at, tag)| self.number_of(&EntryRow::key(leaf.raw(at)).whole(), Some(*tag)))
     }
 
     /// Puts the keys in the order of their slots, or in the usual one.
     pub(super) fn reorder(&mut self, by_slots: bool, entries: &Tree<EntryRow>) {
-        (self.markers, self.by_slots) = (Markers::default(), by_slots);
-        let mut keys = entries.iter().map(|entry| entry.key);
-        for section in self
-            .sections
-            .clone()
-            .iter()
-            .map(|(number, _)| Section::of(number))
-        {
-            self.mark_all(&mut keys.by_ref().take(section.count), None, section.id);
-        }
+        self.by_slots = by_slots;
+        let markers = entries.runs().flat_map(|leaf| {
+            (self.numbers_in(leaf)).map(move |number| marker_of(number, leaf.id()))
+        });
+        self.markers = Markers::of(markers.collect());
     }
 
     pub(super) fn markers(&self) -> &Markers {
@@ -164,143 +96,60 @@ impl Index {
         &mut self.markers
     }
 
+    /// Whether the entries have ever had several leaves.
+    pub(super) fn has_grown(&self) -> bool {
+        self.leaves.end() > 1
+    }
+
     /// Loads into the processor's cache what it takes to add up to [`TOGETHER`] keys, or to remove them.
-    pub(super) fn prefetch(&self, keys: &[SortKey<'_>], are_ascending: bool) {
-        (self.markers).prefetch(keys.iter().map(|key| self.marker_of(key.bytes)));
-        if !are_ascending {
-            self.sections.prefetch_leaves(keys);
-        }
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k SortKey<'k>>) {
+        (self.markers).prefetch(keys.map(|key| self.number_of(key.bytes, None)), true);
     }
 
-    fn mark_all(&mut self, keys: &mut dyn Iterator<Item = Key<'_>>, old: Option<Id>, new: Id) {
-        let markers: Vec<_> = keys.map(|key| self.marker_of(&key.whole())).collect();
-        for markers in markers.chunks(TOGETHER) {
-            self.markers.prefetch(markers.iter().copied());
-            markers
-                .iter()
-                .for_each(|marker| self.markers.mark(*marker, old, Some(new)));
-        }
+    /// Adds a key that the entries are about to get at this place.
+    pub(super) fn add(&mut self, key: &[u8], place: &TreePath, entries: &Tree<EntryRow>) {
+        let number = self.number_of(key, place.tag);
+        (self.markers).insert(marker_of(number, entries.leaf_id(place)));
     }
 
-    fn section_of(&self, key: &[u8]) -> (TreePath, Section) {
-        if self.markers.is_loading() {
-            let last = self.sections.place(self.sections.len() - 1);
-            let (number, start) = self.sections.item(&last);
-            if *start <= *key {
-                return (last, Section::of(number));
+    /// Removes a key that the entries are about to lose at this place.
+    pub(super) fn remove(&mut self, key: &[u8], place: &TreePath, entries: &Tree<EntryRow>) {
+        let marker = marker_of(self.number_of(key, None), entries.leaf_id(place));
+        self.markers.sort().remove(marker);
+    }
+
+    /// The keys of a leaf get another ID.
+    fn move_keys(&mut self, leaf: Run<'_, EntryRow>, id: LeafId) {
+        let numbers: smallvec::SmallVec<_, 64> = self.numbers_in(leaf).collect();
+        for numbers in numbers.chunks(TOGETHER) {
+            self.markers.prefetch(numbers.iter().copied(), false);
+            for number in numbers {
+                (self.markers).replace(marker_of(*number, leaf.id()), marker_of(*number, id));
             }
         }
-        let place = self
-            .sections
-            .floor(SortKey::of(key))
-            .expect("the first section is below all keys");
-        (place, Section::of(self.sections.item(&place).0))
+    }
+}
+
+/// Of two leaves, the one with more keys keeps its ID.
+impl Observer<EntryRow> for Index {
+    fn split(&mut self, halves: [Run<'_, EntryRow>; 2]) -> [LeafId; 2] {
+        let (mut ids, larger) = ([0; 2], usize::from(halves[1].len() > halves[0].len()));
+        ids[larger] = self.leaves.put(halves[larger], Some(halves[larger].id()));
+        ids[1 - larger] = self.leaves.put(halves[1 - larger], None);
+        self.move_keys(halves[1 - larger], ids[1 - larger]);
+        ids
     }
 
-    fn start_of(&self, id: Id) -> Option<&[u8]> {
-        let (_, start) = self.starts.with_number(Start::number_of(&id))?;
-        Some(start.text())
+    fn join(&mut self, mut leaves: [Run<'_, EntryRow>; 2]) -> LeafId {
+        leaves.sort_unstable_by_key(Run::len);
+        let [smaller, larger] = leaves;
+        self.move_keys(smaller, larger.id());
+        self.leaves.remove(smaller.id());
+        larger.id()
     }
 
-    fn open(&mut self, start: &[u8], section: Section) {
-        let name = Element::Text(start);
-        let place = self
-            .starts
-            .find(SortKey::new(Start::number_of(&section.id), start))
-            .expect_err("the ID is free");
-        self.starts.insert(&place, (&section.id, name));
-        let place = self
-            .sections
-            .find(SortKey::of(start))
-            .expect_err("the start is within a section");
-        self.sections.insert(&place, (section.number(), name));
-    }
-
-    /// Stores a section that has grown, and splits it if it is too large.
-    fn grow(&mut self, place: &TreePath, section: Section, key: &[u8], entries: &Tree<EntryRow>) {
-        if section.count <= MOST || self.starts.len() >= MOST_SECTIONS {
-            return self.sections.set_number(place, section.number());
-        }
-        let first = entries.count_below(SortKey::of(&self.sections.item(place).1));
-        let key_at = |at| {
-            entries
-                .get(first + at)
-                .expect("the section has so many keys")
-                .key
-                .whole()
-        };
-        // Keys that ascend leave full sections behind.
-        let kept = if *key_at(section.count - 1) == *key && first + section.count == entries.len() {
-            section.count - 1
-        } else {
-            section.count / 2
-        };
-        self.sections.set_number(
-            place,
-            Section {
-                count: kept,
-                ..section
-            }
-            .number(),
-        );
-        let above = key_at(kept);
-        let start = shortest_above(&key_at(kept - 1), &above);
-        let mut ids = (hash_of(start) >> 1..).map(|number| Section::of(number).id);
-        let id = ids
-            .find(|id| self.start_of(*id).is_none())
-            .expect("some are free");
-        let count = section.count - kept;
-        self.open(start, Section { id, count });
-        let mut keys = entries
-            .iter_from(first + kept)
-            .take(count)
-            .map(|entry| entry.key);
-        self.mark_all(&mut keys, Some(section.id), id);
-    }
-
-    /// Adds a key that the entries have just got.
-    pub(super) fn add(&mut self, key: &[u8], entries: &Tree<EntryRow>) {
-        if self.sections.is_empty() {
-            self.open(
-                &[],
-                Section {
-                    id: FIRST,
-                    count: 0,
-                },
-            );
-        }
-        let (place, mut section) = self.section_of(key);
-        self.markers
-            .mark(self.marker_of(key), None, Some(section.id));
-        section.count += 1;
-        self.grow(&place, section, key, entries);
-    }
-
-    /// Removes a key that the entries have just lost.
-    pub(super) fn remove(&mut self, key: &[u8], entries: &Tree<EntryRow>) {
-        let (place, mut section) = self.section_of(key);
-        self.markers
-            .mark(self.marker_of(key), Some(section.id), None);
-        section.count -= 1;
-        if section.count >= LEAST || section.id == FIRST {
-            return self.sections.set_number(&place, section.number());
-        }
-        let start = self.sections.item(&place).1;
-        let first = entries.count_below(SortKey::of(&start));
-        let by_id = self
-            .starts
-            .find(SortKey::new(Start::number_of(&section.id), &start));
-        self.starts
-            .remove(&by_id.expect("every section has a start"));
-        self.sections.remove(&place);
-        let (place, mut before) = self.section_of(key);
-        let mut keys = entries
-            .iter_from(first)
-            .take(section.count)
-            .map(|entry| entry.key);
-        self.mark_all(&mut keys, Some(section.id), before.id);
-        before.count += section.count;
-        self.grow(&place, before, key, entries);
+    fn remove(&mut self, id: LeafId) {
+        self.leaves.remove(id);
     }
 }
 
@@ -310,6 +159,9 @@ pub(crate) struct Names<'a> {
     pub(super) index: &'a Index,
     pub(super) entries: &'a Tree<EntryRow>,
 }
+
+/// A key's marker, and its row.
+type Found<'a> = (u64, Raw<'a, Spill>);
 
 impl<'a> Names<'a> {
     pub(crate) fn is_by_slots(self) -> bool {
@@ -321,46 +173,39 @@ impl<'a> Names<'a> {
         self.index.order_of(key)
     }
 
-    /// The place of the first marker with the upper half of this hash, or a higher one.
-    fn place_for(self, hash: u64) -> TreePath {
-        self.index
-            .markers
-            .tree()
-            .place_after(|number| number < lowest_for(hash))
+    pub(crate) fn order_of_row(self, row: Raw<'_, Spill>) -> u64 {
+        self.order_of(&EntryRow::key(row).whole())
     }
 
     /// The number of keys in lower slots.
     pub(super) fn count_before(self, slot: u16) -> usize {
-        self.index
-            .markers
-            .tree()
-            .offset(&self.place_for(first_of_slot(slot))) as usize
+        (self.index.markers.tree()).count_below(lowest_for(first_of_slot(slot)))
     }
 
     /// The key at a position.
     pub(crate) fn get(self, position: usize) -> Option<WholeKey<'a>> {
         let markers = self.index.markers.tree();
-        let hash = markers.range_from_byte(position as u64).0.next()?.0 >> u8::BITS << 32;
+        let hash = markers.get(position)? >> 32 << 32;
         self.starting_at(hash)
-            .nth(position - markers.offset(&self.place_for(hash)) as usize)
+            .nth(position - markers.count_below(lowest_for(hash)))
     }
 
     /// The keys from a hash on.
     pub(crate) fn starting_at(self, start: u64) -> impl Iterator<Item = WholeKey<'a>> {
-        (self.rows_from(start, 1)).map(|(_, raw)| EntryRow::key(raw).whole())
+        (self.rows_from(start, 1)).map(|raw| EntryRow::key(raw).whole())
     }
 
-    /// The same as rows behind their hashes. They are searched several at a time, first as many as are `expected`.
+    /// The same as rows. They are searched several at a time, first as many as are `expected`.
     pub(crate) fn rows_from(
         self,
         start: u64,
         mut expected: usize,
-    ) -> impl Iterator<Item = Found<'a>> {
-        let markers = self.index.markers.tree().range(&self.place_for(start));
-        let (mut markers, mut taken) = (markers.peekable(), Together::<Marker>::new());
+    ) -> impl Iterator<Item = Raw<'a, Spill>> {
+        let markers = self.index.markers.tree().starting_at(lowest_for(start));
+        let (mut markers, mut taken) = (markers.peekable(), Together::new());
         let (mut found, mut next) = (Together::new(), 0);
-        let all = std::iter::from_fn(move || {
-            if next == found.len() {
+        std::iter::from_fn(move || {
+            while next == found.len() {
                 let count = expected.clamp(1, TOGETHER);
                 expected = if expected > count {
                     expected - count
@@ -368,67 +213,74 @@ impl<'a> Names<'a> {
                     2 * count
                 };
                 taken.clear();
+                taken.extend(markers.by_ref().take(count));
                 // Only the keys tell the order of markers with the same half of a hash, so those stay together.
-                while let Some((number, ids)) = markers.next_if(|(next, _)| {
-                    let is_tied = |last: &Marker| last.number >> u8::BITS == next >> u8::BITS;
-                    taken.len() < count || taken.last().is_some_and(is_tied)
-                }) {
-                    for same in ids.chunk_by(Id::eq) {
-                        taken.push(Marker {
-                            number,
-                            section: same[0],
-                            keys: same.len(),
-                        });
+                let last = lowest_for(*taken.last()?);
+                taken.extend(std::iter::from_fn(|| {
+                    markers.next_if(|next| lowest_for(*next) == last)
+                }));
+                taken.dedup();
+                self.find_marked(&taken, &mut found);
+                let is_early = |(marker, raw): &&Found<'a>| {
+                    *marker >> 32 << 32 < start && self.order_of_row(*raw) < start
+                };
+                next = found.iter().take_while(is_early).count();
+            }
+            next += 1;
+            Some(found[next - 1].1)
+        })
+    }
+
+    /// Replaces `found` by the rows of some different markers, in order.
+    fn find_marked(self, markers: &[u64], found: &mut Together<Found<'a>>) {
+        found.clear();
+        let (mut leaves, end) = (Together::new(), self.index.leaves.end());
+        for first in (0..end).step_by(IDS) {
+            for markers in markers.chunks(TOGETHER) {
+                let id = |marker: &u64| (first + *marker as usize % IDS) as LeafId;
+                let ids: Together<_> = markers.iter().map(id).collect();
+                self.index.leaves.find(&ids, self.entries, &mut leaves);
+                for (marker, leaf) in markers.iter().zip(&leaves) {
+                    if let Some(leaf) = leaf {
+                        self.find_in_leaf(*marker, leaf, end <= IDS, found);
                     }
                 }
-                next = 0;
-                self.find_marked(&mut taken, &mut found);
             }
-            found.get(next).copied().inspect(|_| next += 1)
-        });
-        all.filter(move |(hash, _)| *hash >= start)
-    }
-
-    /// Replaces `found` by the rows of some markers, in order.
-    fn find_marked(self, markers: &mut [Marker], found: &mut Together<Found<'a>>) {
-        found.clear();
-        for markers in markers.chunks_mut(TOGETHER) {
-            let (mut starts, mut tags) = ([SortKey::default(); TOGETHER], [0; TOGETHER]);
-            for ((marker, start), tag) in markers.iter().zip(&mut starts).zip(&mut tags) {
-                let key = self.index.start_of(marker.section);
-                (*start, *tag) = (
-                    SortKey::of(key.expect("every marker has a section")),
-                    marker.number as u8,
-                );
-            }
-            let (starts, tags) = (&starts[..markers.len()], &tags[..markers.len()]);
-            self.entries.visit_tagged(starts, tags, |at, raw| {
-                let (marker, key) = (&mut markers[at], EntryRow::key(raw).whole());
-                let hash = self.order_of(&key);
-                if hash >> 32 == marker.number >> u8::BITS && *key >= *starts[at].bytes {
-                    found.push((hash, raw));
-                    marker.keys -= 1;
-                }
-                marker.keys == 0
-            });
         }
-        if !found.is_sorted_by(|(one, _), (other, _)| one < other) {
-            let key = |raw| EntryRow::key(raw).whole();
-            found.sort_unstable_by(|(one, first), (other, second)| {
-                (one.cmp(other)).then_with(|| key(*first).cmp(&key(*second)))
-            });
+        if end > IDS {
+            found.sort_unstable_by_key(|(marker, _)| *marker);
+        }
+        for tied in found.chunk_by_mut(|one, other| lowest_for(one.0) == lowest_for(other.0)) {
+            if tied.len() > 1 {
+                tied.sort_by_cached_key(|(_, raw)| {
+                    let key = EntryRow::key(*raw).whole();
+                    (self.order_of(&key), key.to_vec())
+                });
+            }
         }
     }
-}
 
-/// A key's hash, and its row.
-type Found<'a> = (u64, Raw<'a, Spill>);
-
-/// A marker, and the number of its section's keys that have it.
-struct Marker {
-    number: u64,
-    section: Id,
-    keys: usize,
+    /// Adds a leaf's rows with this marker. With `has_one` it is known to have some.
+    #[inline(always)]
+    fn find_in_leaf(
+        self,
+        marker: u64,
+        leaf: &Run<'a, EntryRow>,
+        has_one: bool,
+        found: &mut Together<Found<'a>>,
+    ) {
+        let tag = (marker >> ID_BITS) as u8;
+        let (mut next, mut is_sure) = (leaf.page.next_with(tag, 0), has_one);
+        while let Some(at) = next {
+            next = leaf.page.next_with(tag, at + 1);
+            is_sure &= next.is_none();
+            let raw = leaf.raw(at);
+            prefetch(&raw.bytes[0]);
+            if is_sure || lowest_for(self.order_of_row(raw)) == lowest_for(marker) {
+                found.push((marker, raw));
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -440,7 +292,7 @@ mod tests {
     use super::*;
     use crate::data::keyspace::Entry;
     use crate::data::keyspace::{BulkAfter, Database};
-    use crate::data::value::ValueRef;
+    use crate::data::value::{STRING_IN_ROW, ValueRef};
 
     /// Keys of one slot, each of which has the marker of another.
     fn colliding() -> Vec<Vec<u8>> {
@@ -453,7 +305,7 @@ mod tests {
         );
         for key in (0..150_000).map(|number| format!("{{tag}}{number}").into_bytes()) {
             by_marker
-                .entry(index.marker_of(&key).number)
+                .entry(index.number_of(&key, None))
                 .or_default()
                 .push(key);
         }
@@ -462,17 +314,28 @@ mod tests {
             .filter(|keys| keys.len() > 1)
             .flatten()
             .collect();
-        assert!(keys.len() > 2 * MOST);
+        assert!(keys.len() > 200);
         keys
     }
 
     #[test]
     fn keys_keep_the_order_of_their_hashes_while_they_come_and_go() {
-        let plain = (0..3000)
+        assert!(most_leaves_while_checking(3000) <= IDS);
+    }
+
+    #[test]
+    fn keys_keep_that_order_with_more_leaves_than_markers_have_ids() {
+        assert!(most_leaves_while_checking(24_000) > 2 * IDS);
+    }
+
+    fn most_leaves_while_checking(count: usize) -> usize {
+        let plain = (0..count)
             .map(|number| format!("{}{number:04}", "k".repeat(number % 3 * 45)).into_bytes());
-        let keys: Vec<_> = plain.chain([Vec::new()]).chain(colliding()).collect();
+        let mut keys: Vec<_> = plain.chain([Vec::new()]).chain(colliding()).collect();
+        keys[..count / 2].sort_by_key(|key| hash_of(key));
         let (mut database, mut model, mut random) =
             (Database::default(), BTreeSet::new(), SplitMix64(1));
+        let mut most = 0;
         // The index grows, becomes nearly empty, and grows again.
         for (round, percent) in [90, 1, 50, 90, 10, 50, 0, 100].into_iter().enumerate() {
             if round == 3 {
@@ -482,16 +345,17 @@ mod tests {
             if database.entries().is_empty() {
                 database.markers_mut().begin_loading();
             }
+            let before = (database.clone(), model.len());
             for key in &keys {
+                // A longer value splits its leaf too.
+                let value = &[0; STRING_IN_ROW][..random.next() as usize % STRING_IN_ROW];
+                let entry = Entry::new(key, ValueRef::of(value), 0, 1);
                 match (database.place(key), random.next() % 100 < percent) {
                     (Err(place), true) => {
-                        database.insert(
-                            &place,
-                            BulkAfter(None),
-                            Entry::new(key, ValueRef::of(b""), 0, 1),
-                        );
+                        database.insert(&place, BulkAfter(None), entry);
                         assert!(model.insert(&key[..]));
                     }
+                    (Ok(place), true) => database.overwrite(&place, BulkAfter(None), entry, |_| {}),
                     (Ok(place), false) => {
                         database.remove(&place, BulkAfter(None), key);
                         assert!(model.remove(&key[..]));
@@ -499,7 +363,10 @@ mod tests {
                     _ => {}
                 }
             }
+            // A clone shares the known routes, and its leaves have moved.
+            assert_eq!(before.0.names().starting_at(0).count(), before.1);
             let names = database.names();
+            most = most.max(names.index.leaves.end());
             let hashed: BTreeSet<_> = model
                 .iter()
                 .map(|key| (names.order_of(key), *key))
@@ -509,7 +376,7 @@ mod tests {
             for expected in [0, TOGETHER, TOGETHER + 1, usize::MAX] {
                 let keys = names
                     .rows_from(0, expected)
-                    .map(|it| EntryRow::key(it.1).whole());
+                    .map(|it| EntryRow::key(it).whole());
                 assert!(keys.map(owned).eq(hashed.iter().map(|(_, key)| *key)));
             }
             for (at, (hash, key)) in hashed.iter().enumerate().step_by(7) {
@@ -523,7 +390,7 @@ mod tests {
                 );
             }
             assert!(names.get(model.len()).is_none());
-            assert!(names.index.sections.len() <= 2 + model.len() / LEAST);
         }
+        most
     }
 }

@@ -1,6 +1,7 @@
 //! What lets a search skip the keys, which are mostly elsewhere in memory. An inner node stores what its
 //! separators have in common, and the next 64 bits of each. A leaf stores a byte of each key's hash.
 
+use std::cmp::Ordering;
 use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
@@ -110,6 +111,17 @@ pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
     };
     let mut words = one.as_chunks::<8>().0.iter().zip(other.as_chunks().0);
     end == other_end && words.all(|(one, other)| one == other)
+}
+
+/// The order of two strings. Neighbours in a leaf mostly differ in their first word, which needs no call.
+#[inline(always)]
+pub(super) fn order_of_bytes(one: &[u8], other: &[u8]) -> Ordering {
+    match (one.first_chunk(), other.first_chunk()) {
+        (Some(one), Some(other)) if one != other => {
+            u64::from_be_bytes(*one).cmp(&u64::from_be_bytes(*other))
+        }
+        _ => one.cmp(other),
+    }
 }
 
 /// The upper one is signed, since every processor with vectors can compare those.

@@ -5,7 +5,8 @@ use std::hint::select_unpredictable;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use super::index::{SortKey, tag_of};
+use super::ids::LeafId;
+use super::index::{SortKey, order_of_bytes, tag_of};
 use super::page::{Block, Page, Preamble, size_class};
 use super::prefix::{behind, cut, has_name, put_whole, shared_length};
 use super::{Raw, Row, Tags, prefetch, prefetch_all};
@@ -51,8 +52,8 @@ struct Head<S> {
     word: Word,
 }
 
-/// The [`Scale`] of [`Tags::Ordered`], or the leaf's [sum](super::sums). No format needs both. A reader stores the sum, also
-/// in a leaf that clones share, and 0 means that it isn't known.
+/// The [`Scale`] of [`Tags::Ordered`], or the leaf's [sum](super::sums) or [ID](super::ids). No format needs two. A reader stores
+/// the sum, also in a leaf that clones share, and 0 means that it isn't known.
 #[derive(Debug, Default)]
 struct Word(AtomicU64);
 
@@ -138,7 +139,7 @@ pub(super) fn fit<I>(items: &mut Vec<I>) {
 
 /// The allocations of a row's spill, as its tree counts them.
 #[inline(always)]
-fn spilled<T: Row>(spill: Option<&T::Spill>) -> isize {
+pub(super) fn spilled<T: Row>(spill: Option<&T::Spill>) -> isize {
     match spill {
         Some(spill) if T::OWNS_SPILLS => spill.allocated().cast_signed(),
         _ => 0,
@@ -186,6 +187,11 @@ impl<'a, T: Row> Run<'a, T> {
     }
 
     #[inline(always)]
+    pub(crate) fn id(&self) -> LeafId {
+        self.head.map_or(0, |it| it.word.0.load(Relaxed) as LeafId)
+    }
+
+    #[inline(always)]
     pub(crate) fn raw(&self, at: usize) -> Raw<'a, T::Spill> {
         let spill = match self.head {
             Some(head) if !head.spills.is_empty() => head.spill_of(at).map(|at| &head.spills[at]),
@@ -221,7 +227,7 @@ impl<'a, T: Row> Run<'a, T> {
     #[inline(always)]
     fn order(&self, at: usize, key: SortKey<'_>) -> Ordering {
         let raw = self.raw(at);
-        (T::number(raw).cmp(&key.number)).then_with(|| (*T::name(raw)).cmp(key.bytes))
+        (T::number(raw).cmp(&key.number)).then_with(|| order_of_bytes(&T::name(raw), key.bytes))
     }
 
     /// Finds a key by order, or the position where it would be.
@@ -376,6 +382,10 @@ impl<T: Row> Leaf<T> {
         }
     }
 
+    pub(super) fn set_id(&mut self, id: LeafId) {
+        self.0.parts_mut().0.word = Word(u64::from(id).into());
+    }
+
     pub(super) fn address(&self) -> *const u8 {
         self.0.bytes().as_ptr()
     }
@@ -391,6 +401,12 @@ impl<T: Row> Leaf<T> {
             0 => self.0.allocated(),
             spills => self.0.allocated() + size_class(spills * size_of::<T::Spill>()),
         }
+    }
+
+    /// Starts to load its reference count and its list of spills into the processor's cache.
+    #[inline(always)]
+    pub(super) fn prefetch_count(&self) {
+        prefetch(self.0.head());
     }
 
     /// Starts to load all but its rows into the processor's cache.
@@ -437,50 +453,47 @@ impl<T: Row> Leaf<T> {
         }
     }
 
-    /// Adds rows at its end until it is overfull. Those that are sure to fit take one allocation together.
-    pub(super) fn fill(
-        &mut self,
-        rows: impl Iterator<Item: FnOnce(&mut Writer) -> Option<T::Spill>>,
-    ) -> Growth {
-        /// A row's tag and its end, and the most spare room for those.
-        const BESIDES: (usize, usize) = (3, 24);
-        const { assert!(!T::HAS_DEADLINES) };
-        assert!(self.prefix().is_empty(), "it writes whole rows");
-        let (mut out, mut growth) = (Writer::new(T::LONGEST), Growth::default());
-        let (mut bytes, mut added) = (Vec::with_capacity(T::MOST_BYTES), Vec::new());
-        let mut size = self.size() + BESIDES.0 * self.len() + BESIDES.1;
-        for row in rows {
-            out.clear();
-            let spill = row(&mut out);
-            let (raw, at) = (Raw::new(&out, spill.as_ref()), self.len() + added.len());
-            size += out.len() + BESIDES.0 + SPILL_BYTES * usize::from(spill.is_some());
-            growth.rows += 1;
-            growth.bytes += T::bytes(raw).cast_signed();
-            growth.allocated += spilled::<T>(raw.spill);
-            if at < T::MOST_ROWS && size <= T::MOST_BYTES {
-                added.push((self.tag_for(raw), bytes.len()..bytes.len() + out.len()));
-                bytes.extend_from_slice(&out);
-                self.0.parts_mut().0.insert(at, spill);
-                continue;
+    /// How many of the next rows a new leaf takes: all if they fit, and otherwise as [`Leaf::densest_end`] says.
+    pub(super) fn rows_to_take(rows: &[(u64, Raw<'_, T::Spill>)]) -> usize {
+        // For each number of rows, the bytes of the block and the number of spills.
+        let mut sizes = [(0, 0); u128::BITS as usize];
+        let (mut bytes, mut spills, mut is_even) = (0, 0, true);
+        for (count, (_, raw)) in (1..).zip(rows) {
+            (bytes, spills) = (
+                bytes + raw.bytes.len(),
+                spills + usize::from(raw.spill.is_some()),
+            );
+            is_even &= raw.bytes.len() == rows[0].1.bytes.len();
+            let front = Page::front_for(count, is_even, T::TAGS != Tags::None);
+            let block = Block::<Head<T::Spill>, T>::OVERHEAD + front + bytes;
+            if count > T::MOST_ROWS || block + SPILL_BYTES * spills > T::MOST_BYTES {
+                return Leaf::<T>::densest(count - 1, |count| sizes[count]);
             }
-            self.append(&bytes, std::mem::take(&mut added));
-            self.insert(at, None, &mut out, spill);
-            if self.is_overfull() {
-                break;
-            }
+            sizes[count] = (block, spills);
         }
-        self.append(&bytes, added);
-        growth
+        rows.len()
     }
 
-    /// Adds rows whose spills it has already. Each has a tag, and a place in these bytes.
-    fn append(&mut self, bytes: &[u8], added: Vec<(u8, Range<usize>)>) {
-        if !added.is_empty() {
-            let (head, page) = (self.0.take_head(), self.0.page());
-            let added = added.into_iter().map(|(tag, place)| (tag, &bytes[place]));
-            let rows: Vec<_> = page.tagged_rows(0..page.len()).chain(added).collect();
-            self.0 = Block::new(head, self.0.front(), T::TAGS != Tags::None, &rows);
+    /// A leaf of rows without a prefix. With [`Tags::Ordered`] each comes behind its number.
+    pub(super) fn of(rows: &[(u64, Raw<'_, T::Spill>)]) -> Leaf<T> {
+        let (Some((low, _)), Some((high, _))) = (rows.first(), rows.last()) else {
+            return Leaf::default();
+        };
+        let (mut head, scale) = (Head::default(), Scale::between(*low, *high));
+        if T::TAGS == Tags::Ordered {
+            head.word = Word(scale.0.into());
         }
+        let tagged = rows.iter().enumerate().map(|(at, (number, raw))| {
+            head.insert(at, raw.spill.cloned());
+            let tag = match T::TAGS {
+                Tags::None => 0,
+                Tags::Hashed => SortKey::new(T::number(*raw), &T::name(*raw)).tag(),
+                Tags::Ordered => scale.tag(*number),
+            };
+            (tag, raw.bytes)
+        });
+        let tagged: Vec<_> = tagged.collect();
+        Leaf(Block::new(head, &[], T::TAGS != Tags::None, &tagged))
     }
 
     pub(super) fn insert(
@@ -613,15 +626,21 @@ impl<T: Row> Leaf<T> {
     /// The position, near the end of an overfull leaf, before which its rows take the least memory each. With all rows
     /// but one, every leaf of a queue or of a loaded checkpoint could just exceed a size class.
     pub(super) fn densest_end(&self) -> usize {
+        let front = Block::<Head<T::Spill>, T>::OVERHEAD + self.0.front().len();
+        Leaf::<T>::densest(self.len() - 1, |rows| {
+            let shared = self.further_prefix(rows) * (rows - 1);
+            let block = (front + self.0.page().used_by(rows)).saturating_sub(shared);
+            (block, self.0.head().spills_before(rows))
+        })
+    }
+
+    /// The same up to a position. `size` gives the bytes of a block of so many rows, and the number of its spills.
+    fn densest(most: usize, size: impl Fn(usize) -> (usize, usize)) -> usize {
         /// A leaf's share of the nodes above it.
         const ABOVE: usize = 80;
-        let (run, most) = (self.run(), self.len() - 1);
-        let front = Block::<Head<T::Spill>, T>::OVERHEAD + self.0.front().len();
         let cost = |rows: &usize| {
-            let spills = self.0.head().spills_before(*rows) * size_of::<T::Spill>();
-            let shared = self.further_prefix(*rows) * (rows - 1);
-            let block = (front + run.page.used_by(*rows)).saturating_sub(shared);
-            ((ABOVE + size_class(block) + size_class(spills)) << 8) / rows
+            let (block, spills) = size(*rows);
+            ((ABOVE + size_class(block) + size_class(spills * size_of::<T::Spill>())) << 8) / rows
         };
         (most - most / 4..=most)
             .rev()

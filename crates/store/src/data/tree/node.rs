@@ -3,6 +3,7 @@
 use triomphe::Arc;
 
 use super::expiring::Summaries;
+use super::ids::Observer;
 use super::index::{Heads, SortKey};
 use super::leaf::{Growth, Leaf, capacity_for, fit, insert_at};
 use super::prefix::shared_length;
@@ -39,6 +40,17 @@ pub(super) struct Child<T: Row> {
     pub(super) node: Node<T>,
 }
 
+impl<T: Row> Child<T> {
+    pub(super) fn above(inner: Inner<T>) -> Child<T> {
+        Child {
+            separator: inner.children[0].separator.clone(),
+            count: inner.children.iter().map(|child| child.count).sum(),
+            bytes: inner.children.iter().map(|child| child.bytes).sum(),
+            node: Node::Inner(Arc::new(inner)),
+        }
+    }
+}
+
 /// In a sorted tree a lower bound of a child's keys. All keys of the children before it are lower.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Separator {
@@ -53,7 +65,7 @@ impl Separator {
     }
 
     /// For two rows of one leaf.
-    fn between<T: Row>(low: Raw<'_, T::Spill>, high: Raw<'_, T::Spill>) -> Separator {
+    pub(super) fn between<T: Row>(low: Raw<'_, T::Spill>, high: Raw<'_, T::Spill>) -> Separator {
         let number = T::number(high);
         let bytes = match T::number(low) == number {
             true => [high.prefix, shortest_above(&T::name(low), &T::name(high))]
@@ -83,6 +95,7 @@ pub(super) struct Change<'a, T: Row> {
     pub(super) apply: &'a mut dyn FnMut(&mut Leaf<T>, usize) -> Growth,
     /// With this, the halves of a split leaf get their sums.
     pub(super) term: Option<Term<'a, T>>,
+    pub(super) observer: Option<&'a mut (dyn Observer<T> + 'static)>,
 }
 
 impl<T: Row> Inner<T> {
@@ -133,12 +146,7 @@ impl<T: Row> Inner<T> {
             let mut summaries = Summaries::default();
             (self.summaries)
                 .change(|all| summaries = Summaries::of(&all.split_off(children.len())));
-            Child {
-                separator: upper[0].separator.clone(),
-                count: upper.iter().map(|child| child.count).sum(),
-                bytes: upper.iter().map(|child| child.bytes).sum(),
-                node: Node::Inner(Arc::new(Inner::of(upper, summaries))),
-            }
+            Child::above(Inner::of(upper, summaries))
         });
         if !has_heads {
             self.renew_heads();
@@ -148,7 +156,11 @@ impl<T: Row> Inner<T> {
 
     /// Removes an empty child. Returns the growth of the allocations.
     #[inline(never)]
-    fn remove(&mut self, at: usize) -> isize {
+    fn remove(&mut self, at: usize, change: &mut Change<'_, T>) -> isize {
+        if let (Node::Leaf(leaf), Some(observer)) = (&self.children[at].node, &mut change.observer)
+        {
+            observer.remove(leaf.run().id());
+        }
         let before = self.own_bytes() + self.children[at].node.own_bytes();
         self.children.remove(at);
         self.summaries.change(|all| _ = all.remove(at));
@@ -158,7 +170,7 @@ impl<T: Row> Inner<T> {
 
     /// Joins a sparse child with a neighbour that has room for it. Returns the growth of the allocations.
     #[inline(never)]
-    fn join(&mut self, at: usize) -> isize {
+    fn join(&mut self, at: usize, change: &mut Change<'_, T>) -> isize {
         let children = &self.children;
         let mut pairs = at.saturating_sub(1)..(at + 1).min(children.len() - 1);
         let Some(at) = pairs.find(|at| children[*at].node.can_join(&children[at + 1].node)) else {
@@ -176,7 +188,11 @@ impl<T: Row> Inner<T> {
             all[at] = all[at].joined(next);
         });
         match (&mut left.node, right.node) {
-            (Node::Leaf(leaf), Node::Leaf(next)) => leaf.join(next),
+            (Node::Leaf(leaf), Node::Leaf(next)) => {
+                let id = (change.observer.as_mut()).map(|it| it.join([leaf.run(), next.run()]));
+                leaf.join(next);
+                id.inspect(|id| leaf.set_id(*id));
+            }
             (Node::Inner(inner), Node::Inner(next)) => {
                 let inner = Arc::make_mut(inner);
                 let both = [&*inner, &*next].map(|one| one.summaries.to_vec(one.children.len()));
@@ -207,7 +223,7 @@ fn split<T: Row>(
     leaf: &mut Leaf<T>,
     changed: usize,
     edges: Edges,
-    term: Option<Term<'_, T>>,
+    change: &mut Change<'_, T>,
 ) -> Child<T> {
     let at = match changed {
         0 if edges.is_first => 1,
@@ -215,8 +231,13 @@ fn split<T: Row>(
         _ => leaf.middle(),
     };
     let separator = Separator::between::<T>(leaf.run().raw(at - 1), leaf.run().raw(at));
-    let sums = term.map(|term| leaf.sums_around(at, term));
-    let right = leaf.split_off(at);
+    let sums = change.term.map(|term| leaf.sums_around(at, term));
+    let mut right = leaf.split_off(at);
+    if let Some(observer) = &mut change.observer {
+        let [lower, upper] = observer.split([leaf.run(), right.run()]);
+        leaf.set_id(lower);
+        right.set_id(upper);
+    }
     leaf.set_sum(sums.map(|[lower, _]| lower));
     right.set_sum(sums.map(|[_, upper]| upper));
     Child {
@@ -297,7 +318,7 @@ impl<T: Row> Node<T> {
                 let mut growth = (change.apply)(leaf, row);
                 if leaf.is_overfull() {
                     let last = row + (growth.rows - 1).max(0).cast_unsigned();
-                    *right = Some(split(leaf, last, edges, change.term));
+                    *right = Some(split(leaf, last, edges, change));
                 }
                 growth.allocated += growth_of(before, leaf.own_bytes());
                 return growth;
@@ -324,9 +345,9 @@ impl<T: Row> Node<T> {
             *right = inner.add_after(at, new, edges);
             growth.allocated += growth_of(before, inner.own_bytes() + of_new);
         } else if child.count == 0 {
-            growth.allocated += inner.remove(at);
+            growth.allocated += inner.remove(at, change);
         } else if growth.rows < 0 && child.node.is_sparse() {
-            growth.allocated += inner.join(at);
+            growth.allocated += inner.join(at, change);
         }
         growth
     }
@@ -337,6 +358,11 @@ impl<T: Row> Relocate for Node<T> {
         match self {
             Node::Leaf(leaf) => leaf.relocate(pass),
             Node::Inner(inner) => pass.within(inner, |pass, inner| {
+                for child in &inner.children {
+                    if let Node::Leaf(leaf) = &child.node {
+                        leaf.prefetch_count();
+                    }
+                }
                 pass.items(&mut inner.children, |child, pass| {
                     child.node.relocate(pass);
                     child.separator.bytes.relocate(pass);

@@ -153,7 +153,13 @@ impl<'a> Page<'a> {
         self.layout.rows + self.start(self.len())
     }
 
-    /// The same for a page of its first rows.
+    /// The bytes before so many rows, which may have one length.
+    #[inline]
+    pub(super) fn front_for(rows: usize, is_even: bool, has_tags: bool) -> usize {
+        Layout::new(rows, if is_even { 0 } else { VARIED }, has_tags).rows
+    }
+
+    /// The bytes of a page of its first rows.
     pub(super) fn used_by(&self, rows: usize) -> usize {
         Layout::new(rows, self.layout.width, self.layout.has_tags).rows + self.start(rows)
     }
@@ -183,7 +189,7 @@ impl<'a> Page<'a> {
 
     /// The first position from one on that has this tag.
     #[inline(always)]
-    pub(super) fn next_with(&self, tag: u8, mut at: usize) -> Option<usize> {
+    pub(crate) fn next_with(&self, tag: u8, mut at: usize) -> Option<usize> {
         const ONES: u64 = u64::from_le_bytes([1; 8]);
         while at < self.len() {
             let Some(word) = self.bytes[HEADER + at..].first_chunk() else {

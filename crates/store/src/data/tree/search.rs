@@ -31,23 +31,6 @@ pub(crate) enum Purpose {
     Remove,
 }
 
-/// The first row with a tag in these leaves, from a row of the first one on, and its position. The leaves before it are split off.
-#[inline(always)]
-fn next_tagged<'a, T: Row>(
-    leaves: &mut &'a [Child<T>],
-    tag: u8,
-    mut from: usize,
-) -> Option<(usize, Raw<'a, T::Spill>)> {
-    while let Some(Node::Leaf(leaf)) = leaves.first().map(|child| &child.node) {
-        let run = leaf.run();
-        if let Some(at) = run.page.next_with(tag, from) {
-            return Some((at, run.raw(at)));
-        }
-        (*leaves, from) = (&leaves[1..], 0);
-    }
-    None
-}
-
 impl<T: Row> Inner<T> {
     /// The child below which a key is, or would be.
     #[inline(always)]
@@ -81,25 +64,16 @@ impl<T: Row> Tree<T> {
         (place, leaf.run())
     }
 
-    /// The row with a key and its position in its leaf, if it is where its hint says. `step` gets the index in each inner node.
+    /// The leaf and the row to which a key's hint leads, if it has one. `step` gets the index in each inner node.
     #[inline(always)]
-    fn by_hint(
-        &self,
-        key: SortKey<'_>,
-        hash: u64,
-        mut step: impl FnMut(usize),
-    ) -> Option<(usize, Raw<'_, T::Spill>)> {
+    fn by_hint(&self, hash: u64, mut step: impl FnMut(usize)) -> Option<(Run<'_, T>, usize)> {
         if T::TAGS == Tags::None {
             return None;
         }
         let (mut hint, mut node) = (Hint::recall(hash)?, &self.root);
         loop {
             match node {
-                Node::Leaf(leaf) => {
-                    let (run, at) = (leaf.run(), hint.rest());
-                    let raw = (at < run.len()).then(|| run.raw(at))?;
-                    return has_name::<T>(raw, key.bytes).then_some((at, raw));
-                }
+                Node::Leaf(leaf) => return Some((leaf.run(), hint.rest())),
                 Node::Inner(inner) => {
                     let at = hint.pop();
                     step(at);
@@ -116,8 +90,17 @@ impl<T: Row> Tree<T> {
             place.children.push(level, at);
             level += 1;
         };
-        if let Some((at, _)) = self.by_hint(key, hash, step) {
-            return Ok(place.at(at));
+        if let Some((run, at)) = self.by_hint(hash, step) {
+            if at < run.len() && has_name::<T>(run.raw(at), key.bytes) {
+                return Ok(place.at(at));
+            }
+            // A key between two rows can be in no other leaf.
+            if T::TAGS == Tags::Hashed
+                && let found @ (Ok(at) | Err(at)) = run.search(0..run.len(), key)
+                && (1..run.len()).contains(&at)
+            {
+                return place.found(found, run.tag(hash));
+            }
         }
         let (place, run) = self.leaf_for(key);
         let tag = run.tag(hash);
@@ -132,7 +115,10 @@ impl<T: Row> Tree<T> {
 
     fn lookup_raw(&self, key: SortKey<'_>) -> Option<Raw<'_, T::Spill>> {
         let hash = key.hash_for::<T>();
-        if let Some((_, raw)) = self.by_hint(key, hash, drop) {
+        if let Some((run, at)) = self.by_hint(hash, drop)
+            && let Some(raw) = (at < run.len()).then(|| run.raw(at))
+            && has_name::<T>(raw, key.bytes)
+        {
             return Some(raw);
         }
         let run = self.leaf_for(key).1;
@@ -154,79 +140,10 @@ impl<T: Row> Tree<T> {
         place.at(bisect(0..run.len(), |at| holds(T::number(run.raw(at)))))
     }
 
-    /// The place of the last row that isn't higher than a key.
-    pub(crate) fn floor(&self, key: SortKey<'_>) -> Option<TreePath> {
-        let (place, run) = self.leaf_for(key);
-        match run.search(0..run.len(), key) {
-            Ok(at) => Some(place.at(at)),
-            Err(0) => Some(self.place(self.position(&place).checked_sub(1)?)),
-            Err(after) => Some(place.at(after - 1)),
-        }
-    }
-
-    /// The row with a number, in a tree with [`Tags::Ordered`] that has each number once at most.
-    pub(crate) fn with_number(&self, number: u64) -> Option<T::View<'_>> {
-        let run = self.leaf_for(SortKey::new(number, &[])).1;
-        let (tag, mut from) = (run.tag(number), 0);
-        loop {
-            let at = run.page.next_with(tag, from)?;
-            let raw = run.raw(at);
-            if T::number(raw) == number {
-                return Some(T::read(raw));
-            }
-            from = at + 1;
-        }
-    }
-
-    /// For each of up to [`TOGETHER`] keys, gives `is_last` its position and the rows with its tag, from the start of the key's
-    /// leaf on, until that returns true.
-    #[inline]
-    pub(crate) fn visit_tagged<'a>(
-        &'a self,
-        keys: &[SortKey<'_>],
-        tags: &[u8],
-        mut is_last: impl FnMut(usize, Raw<'a, T::Spill>) -> bool,
-    ) {
-        // A key's leaf, and the later ones of the same node.
-        let mut all: [&[Child<T>]; TOGETHER] = [&[]; _];
-        self.leaves_of(keys, |key, _, (children, at)| all[key] = &children[at..]);
-        let counts = all.map(<[_]>::len);
-        for child in all.iter().flat_map(|leaves| leaves.iter().take(3).skip(1)) {
-            if let Node::Leaf(leaf) = &child.node {
-                leaf.prefetch_head();
-            }
-        }
-        let mut firsts = [None; TOGETHER];
-        for ((leaves, tag), first) in all.iter_mut().zip(tags).zip(&mut firsts) {
-            *first = next_tagged(leaves, *tag, 0);
-            first.inspect(|(_, raw)| prefetch(&raw.bytes[0]));
-        }
-        'keys: for (key, tag) in tags.iter().enumerate() {
-            let mut next = firsts[key];
-            while let Some((at, raw)) = next {
-                if is_last(key, raw) {
-                    continue 'keys;
-                }
-                next = next_tagged(&mut all[key], *tag, at + 1);
-            }
-            let mut rest = self.range(&self.leaf_for(keys[key]).0);
-            let mut is_left = (0..counts[key]).all(|_| rest.enter_next_leaf().is_some());
-            while is_left {
-                is_left = match rest.run.page.next_with(*tag, rest.at) {
-                    Some(at) => {
-                        rest.at = at + 1;
-                        !is_last(key, rest.run.raw(at))
-                    }
-                    None => rest.enter_next_leaf().is_some(),
-                };
-            }
-        }
-    }
-
     /// The leaves of up to [`TOGETHER`] keys, each on its way into the cache, and their level. `step` gets a key's
     /// position, a level, and the children and the index there.
     #[inline(always)]
-    fn leaves_of<'a>(
+    pub(super) fn leaves_of<'a>(
         &'a self,
         keys: &[SortKey<'_>],
         mut step: impl FnMut(usize, u32, (&'a [Child<T>], usize)),
@@ -271,6 +188,8 @@ impl<T: Row> Tree<T> {
             if let Some(at) = run.page.next_with(run.tag(hash), 0) {
                 *row = Some(run.raw(at));
                 hint.push(level, at);
+                hint.remember(hash);
+            } else if purpose == Purpose::Write && T::TAGS == Tags::Hashed {
                 hint.remember(hash);
             }
         }

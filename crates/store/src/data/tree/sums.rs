@@ -98,7 +98,7 @@ impl<T: Row> Tree<T> {
         term: Term<'_, T>,
     ) {
         Tree::<T>::write_row(view, |row, spill| {
-            self.change_with(place, Some(term), |leaf, at| {
+            self.change_with(place, (Some(term), None), |leaf, at| {
                 let sum = leaf.sum_with(at, own);
                 let growth = leaf.insert(at, place.tag, row, spill);
                 leaf.set_sum(sum);

@@ -207,14 +207,6 @@ fn keys_of_every_shape_are_found_while_they_come_and_go() {
                         tree.lookup(key_of(key)).map(|row| row.1),
                         model.get(key).map(Vec::as_slice)
                     );
-                    let floor = tree.floor(key_of(key)).map(|place| tree.item(&place).0);
-                    assert_eq!(
-                        floor,
-                        model
-                            .range(..=key.clone())
-                            .next_back()
-                            .map(|row| &row.0[..])
-                    );
                 }
             }
         }

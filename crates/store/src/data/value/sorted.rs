@@ -3,10 +3,10 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::form::{Flags, Form, FormRef, Rows, is_tiny};
+use super::form::{Flags, Form, FormRef, Iter, Rows, is_tiny};
 use super::{Bytes, LENGTH, by_name, hash_of, hash_pair};
 use crate::data::element::{Element, Writer, take_number};
-use crate::data::tree::{Purpose, Raw, Row, SortKey, Tags, Together, Tree};
+use crate::data::tree::{Purpose, Raw, Row, SortKey, Tags, Together, Tree, Written};
 
 /// The members and the bytes at which a page becomes trees, which have each member twice.
 const PAGE: (usize, usize) = (128, 10_000);
@@ -202,6 +202,15 @@ impl<'a> SortedRef<'a> {
         }
     }
 
+    /// The lengths of the members with these ranks. A number isn't turned into digits for that.
+    pub(crate) fn lengths(self, ranks: &Range<usize>) -> impl Iterator<Item = usize> + use<'a> {
+        let Iter::Stored(mut rows) = self.ranks().iter_from(ranks.start) else {
+            unreachable!("ranks are stored in order");
+        };
+        let length = |raw: Raw<'_, Bytes>| Element::length(take_number(raw.bytes).1, raw.spill);
+        std::iter::from_fn(move || rows.next_raw().map(length)).take(ranks.len())
+    }
+
     pub(crate) fn score(self, member: &[u8]) -> Option<Score> {
         self.score_of(by_name(member))
     }
@@ -282,30 +291,33 @@ impl<'a> SortedRef<'a> {
 }
 
 impl Sorted {
-    /// The set of different members that come in the order of their ranks.
-    pub(crate) fn of(ranks: &[Rank<'_>]) -> Sorted {
+    /// The set of so many different members that come in the order of their ranks.
+    pub(crate) fn of<'a>(ranks: impl Iterator<Item = Rank<'a>>, count: usize) -> Sorted {
         let mut sorted = Sorted::default();
-        if ranks.len() <= PAGE.0 {
-            (ranks.iter()).for_each(|rank| _ = sorted.set(&rank.member, rank.score));
+        if count <= PAGE.0 {
+            ranks.for_each(|rank| _ = sorted.set(&rank.member, rank.score));
             return sorted;
         }
-        // A copy of a long member has no other reference, so defragmentation can move it.
-        let spill = |rank: &Rank<'_>| Element::Text(&rank.member).spilled(Member::LONGEST);
-        let spills: Vec<_> = ranks.iter().map(spill).collect();
-        let row = |at: usize| Rank {
-            score: ranks[at].score,
-            member: Element::compact(&ranks[at].member).sharing(&spills[at]),
-        };
-        let hashes = ranks.iter().map(|rank| rank.member.order_hash());
-        let mut order: Vec<(u64, usize)> = hashes.zip(0..).collect();
-        order.sort_unstable_by(|(one, first), (other, second)| {
-            (one.cmp(other)).then_with(|| ranks[*first].member.cmp(&ranks[*second].member))
-        });
+        let (mut written, mut rows) = (Written::new::<Member>(), Vec::with_capacity(count));
+        let mut digest = 0_u64;
+        for rank in ranks {
+            let hash = rank.member.order_hash();
+            digest = digest.wrapping_add(term(hash, rank.score));
+            // A copy of a long member has no other reference, so defragmentation can move it.
+            let member = match &rank.member {
+                Element::Digits { .. } => rank.member,
+                text => Element::compact(text),
+            };
+            rows.push((hash, written.push::<Member>(Rank { member, ..rank })));
+        }
         let large = sorted.0.large();
-        large.rows = Tree::of(order.iter().map(|(_, at)| row(*at)));
-        large.extra = Tree::of((0..ranks.len()).map(row));
-        let terms = order.iter().map(|(hash, at)| term(*hash, ranks[*at].score));
-        sorted.0.set_digest(terms.fold(0, u64::wrapping_add));
+        large.extra = Tree::of_raw(rows.iter().map(|(_, row)| (0, written.raw(*row))));
+        rows.sort_unstable_by_key(|(hash, _)| *hash);
+        for tied in rows.chunk_by_mut(|one, other| one.0 == other.0) {
+            tied.sort_unstable_by_key(|(_, row)| Member::name(written.raw(*row)));
+        }
+        large.rows = Tree::of_raw(rows.iter().map(|(hash, row)| (*hash, written.raw(*row))));
+        sorted.0.set_digest(digest);
         sorted.0.set_flags(Flags::OUTGROWN, true);
         sorted
     }

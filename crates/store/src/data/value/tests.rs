@@ -248,7 +248,7 @@ fn a_sorted_set_that_is_built_at_once_equals_one_that_grew() {
             let long = [text(number), vec![b'y'; usize::from(number % 5) * 20]].concat();
             grown.set(&long, score);
         }
-        let mut built = Sorted::of(&grown.view().ranks().iter().collect::<Vec<_>>());
+        let mut built = Sorted::of(grown.view().ranks().iter(), grown.len());
         // The last round leaves nothing, so every member is found in both trees.
         for _ in 0..3 {
             let [one, other] = [&built, &grown].map(|it| it.view().members());
