@@ -627,11 +627,16 @@ impl RedisServer {
         for id in std::mem::take(&mut self.service.hub.clients.woken) {
             self.wake(id);
         }
-        for _ in 0..self.ready.len() {
+        let mut answered = 0;
+        for left in (1..=self.ready.len()).rev() {
+            if answered == 0 {
+                answered = self.read_together(left, replica.clock, until);
+            }
+            answered -= 1;
             let Some(id) = self.ready.pop_front() else {
                 break;
             };
-            self.step(id, sockets);
+            self.step_after_reads(id, sockets);
             self.service.now = (replica.clock)();
             if self.now() >= until {
                 break;
@@ -641,6 +646,10 @@ impl RedisServer {
 
     fn step(&mut self, id: u64, sockets: &mut dyn Transport) {
         self.read_if_indexed(id);
+        self.step_after_reads(id, sockets);
+    }
+
+    fn step_after_reads(&mut self, id: u64, sockets: &mut dyn Transport) {
         let Some(slot) = self.slots.get_mut(&id) else {
             return;
         };

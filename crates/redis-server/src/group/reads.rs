@@ -14,6 +14,7 @@ use electrode_store::stopwatch::Stopwatch;
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{ReadCounts, Time};
 
+use super::slot::Slot;
 use super::{MS, RedisServer};
 use crate::request::{Outcome, State};
 use electrode_redis_machine::Job;
@@ -29,6 +30,9 @@ const JOBS: usize = 2;
 
 /// The keys of requests with fewer commands are loaded into the processor's cache together.
 const FEW: usize = 4;
+
+/// Most connections whose reads are answered before the first of them gets its replies.
+const TOGETHER: usize = 16;
 
 /// A read on a worker, which returns its result, its times, and its hits and misses.
 type LongRead = Job<(Vec<u8>, Stopwatch, Lookups)>;
@@ -220,11 +224,6 @@ impl RedisServer {
 
     /// Lets these connections' reads go on. Unless the store `is_current`, the index holds only for their keys.
     pub(super) fn give_index(&mut self, index: ReadIndex, ids: &[u64], is_current: bool) {
-        if ids.len() > 1 {
-            let requests = ids.iter().filter_map(|id| self.slots.get(id));
-            let units = requests.map(|slot| slot.connection.request.unit(&[]));
-            (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
-        }
         for id in ids {
             let Some(slot) = self.slots.get_mut(id) else {
                 continue;
@@ -238,8 +237,34 @@ impl RedisServer {
         }
     }
 
-    /// Answers the connection's next reads, if they have their index and the client takes answers.
-    pub(super) fn read_if_indexed(&mut self, id: u64) {
+    /// Answers the reads of the next ready connections, of `most` at most. Returns the number of those connections.
+    ///
+    /// A write to a socket displaces much of the processor's cache, and may have to wake the client. So several reads
+    /// come first, and then their writes.
+    pub(super) fn read_together(
+        &mut self,
+        most: usize,
+        clock: &mut dyn FnMut() -> Time,
+        until: Time,
+    ) -> usize {
+        let count = most.min(TOGETHER);
+        if count > 1 {
+            let slots = (self.ready.iter().take(count)).filter_map(|id| self.slots.get(id));
+            let requests = slots.map(|slot| &slot.connection.request);
+            let indexed = requests.filter(|it| matches!(it.state, State::Indexed(_)));
+            let units = indexed.map(|request| request.unit(&[]));
+            (self.service.machine.store()).prefetch(units.filter(|unit| unit.commands.len() < FEW));
+        }
+        let mut is_late = |at: &usize| self.read_if_indexed(self.ready[*at]) && clock() >= until;
+        (0..count).find(&mut is_late).map_or(count, |at| at + 1)
+    }
+
+    /// Answers the connection's next reads, if they have their index and the client takes answers. False: there were none.
+    pub(super) fn read_if_indexed(&mut self, id: u64) -> bool {
+        let is_indexed = |slot: &Slot| matches!(slot.connection.request.state, State::Indexed(_));
+        if !self.slots.get(&id).is_some_and(|slot| is_indexed(slot)) {
+            return false;
+        }
         // Short followers share a write to the socket.
         let mut commands = 0;
         while commands < MAX_COMMANDS
@@ -247,6 +272,7 @@ impl RedisServer {
         {
             commands += count.max(1);
         }
+        true
     }
 
     /// The same for one request. Returns its number of commands.

@@ -48,6 +48,9 @@ pub(crate) use search::{Purpose, Seen, TOGETHER, Together};
 use sums::Term;
 pub(crate) use sums::{inverse, power};
 
+/// The bytes of a cache line.
+const LINE: usize = 64;
+
 /// Most children of a node.
 const MOST: usize = 32;
 
@@ -627,9 +630,18 @@ pub(crate) fn prefetch_bytes(bytes: &[u8]) {
 /// The same for all of a few kilobytes.
 #[inline]
 pub(crate) fn prefetch_all(bytes: &[u8]) {
-    const LINE: usize = 64;
     bytes.iter().step_by(LINE).for_each(prefetch);
     bytes.last().into_iter().for_each(prefetch);
+}
+
+/// Loads a few kilobytes into the processor's cache. A processor drops prefetches while many are under way, and doesn't drop reads.
+#[inline]
+pub(crate) fn load_all<N: Copy + Into<u64>>(numbers: &[N]) {
+    let lines = numbers
+        .iter()
+        .step_by(LINE / size_of::<N>())
+        .chain(numbers.last());
+    std::hint::black_box(lines.fold(0, |all, number| all | (*number).into()));
 }
 
 impl<T: Row> PartialEq for Tree<T> {

@@ -11,7 +11,7 @@ use triomphe::Arc;
 
 use crate::data::allocated::{Allocated, of_shared};
 use crate::data::defrag::{Pass, Relocate};
-use crate::data::tree::{Together, prefetch, size_class};
+use crate::data::tree::{Together, load_all, prefetch, size_class};
 
 /// A marker is a *number* in its upper bits, and so many bits of a leaf's ID. Markers with one number stay in one node.
 pub(super) const ID_BITS: u32 = 24;
@@ -320,14 +320,16 @@ impl MarkerTree {
                         prefetch(&inner.children);
                     }
                     Node::Leaf(leaf) => {
-                        let (at, count) = (estimate(*number, bounds, subtree.count), subtree.count);
-                        let end = if moves { count } else { at + LINE };
-                        let wanted = &leaf[at.saturating_sub(LINE)..leaf.len().min(end + LINE)];
                         prefetch(&leaf[0]);
-                        wanted.iter().step_by(LINE).for_each(prefetch);
+                        prefetch(&leaf[estimate(*number, bounds, subtree.count)]);
                     }
                 }
             }
+        }
+        for (number, subtree, bounds) in &all {
+            let (at, count) = (estimate(*number, bounds, subtree.count), subtree.count);
+            let end = if moves { count } else { count.min(at + LINE) };
+            load_all(&subtree.markers()[at.saturating_sub(LINE)..end]);
         }
     }
 

@@ -9,7 +9,7 @@ use super::ids::LeafId;
 use super::index::{SortKey, order_of_bytes, tag_of};
 use super::page::{Block, Page, Preamble, size_class};
 use super::prefix::{behind, cut, has_name, put_whole, shared_length};
-use super::{Raw, Row, Tags, prefetch, prefetch_all};
+use super::{Raw, Row, Tags, load_all, prefetch, prefetch_all};
 use crate::data::allocated::Allocated;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::Writer;
@@ -421,6 +421,11 @@ impl<T: Row> Leaf<T> {
     #[inline]
     pub(super) fn prefetch_all(&self) {
         prefetch_all(self.0.bytes());
+    }
+
+    #[inline]
+    pub(super) fn load_all(&self) {
+        load_all(self.0.bytes());
     }
 
     /// Its bytes if each row had the prefix. So a shorter prefix doesn't make it overfull.

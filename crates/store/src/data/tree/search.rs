@@ -202,13 +202,13 @@ impl<T: Row> Tree<T> {
             .filter_map(|raw| raw.spill)
             .for_each(T::prefetch);
         if purpose == Purpose::Remove {
-            leaves.iter().for_each(|leaf| leaf.prefetch_all());
+            leaves.iter().for_each(|leaf| leaf.load_all());
         } else if purpose == Purpose::Write && rows.iter().any(Option::is_none) {
             // A tag that matches by chance is worth a comparison only among other new keys.
             for ((key, leaf), row) in keys.iter().zip(&leaves).zip(rows) {
                 *row = row.filter(|raw| has_name::<T>(*raw, key.bytes));
                 if row.is_none() {
-                    leaf.prefetch_all();
+                    leaf.load_all();
                 }
             }
         }
@@ -246,7 +246,7 @@ impl<T: Row> Tree<T> {
             self.leaves_of(keys, |_, _, _| {})
                 .0
                 .iter()
-                .for_each(|leaf| leaf.prefetch_all());
+                .for_each(|leaf| leaf.load_all());
         }
     }
 
