@@ -54,7 +54,7 @@ impl<T: Row> Tree<T> {
             nodes.iter().copied().for_each(prefetch);
             for node in &*nodes {
                 match node {
-                    Node::Leaf(leaf) => leaf.prefetch_head(),
+                    Node::Leaf(leaf) => leaf.load_head(),
                     Node::Inner(inner) => prefetch(&inner.children),
                 }
             }

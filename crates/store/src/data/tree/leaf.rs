@@ -423,6 +423,13 @@ impl<T: Row> Leaf<T> {
         prefetch_all(self.0.bytes());
     }
 
+    /// As [`load_all`], for all but its rows.
+    #[inline(always)]
+    pub(super) fn load_head(&self) {
+        let [first, later] = [8, 72].map(|at| self.0.bytes().get(at).copied().unwrap_or(0));
+        std::hint::black_box(self.0.head().spills.len() as u8 | first | later);
+    }
+
     #[inline]
     pub(super) fn load_all(&self) {
         load_all(self.0.bytes());

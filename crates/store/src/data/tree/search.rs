@@ -10,7 +10,7 @@ use super::index::SortKey;
 use super::leaf::{Leaf, Run, bisect};
 use super::node::{Child, Inner, Node};
 use super::prefix::has_name;
-use super::{Raw, Row, Tags, Tree, TreePath, prefetch, prefetch_all};
+use super::{Raw, Row, Tags, Tree, TreePath, prefetch};
 
 /// Most keys that descend together.
 pub(crate) const TOGETHER: usize = 32;
@@ -29,6 +29,14 @@ pub(crate) enum Purpose {
     Read,
     Write,
     Remove,
+}
+
+/// As [`load_all`](super::load_all), for a row of up to about three cache lines.
+#[inline(always)]
+fn load_row(row: &[u8]) {
+    if let Some(last) = row.last() {
+        std::hint::black_box(row[0] | row[row.len() / 2] | last);
+    }
 }
 
 impl<T: Row> Inner<T> {
@@ -162,7 +170,7 @@ impl<T: Row> Tree<T> {
             nodes.iter().copied().for_each(prefetch);
             for node in &*nodes {
                 match node {
-                    Node::Leaf(leaf) => leaf.prefetch_head(),
+                    Node::Leaf(leaf) => leaf.load_head(),
                     Node::Inner(inner) => {
                         prefetch(&inner.children);
                         inner.heads.prefetch();
@@ -194,7 +202,7 @@ impl<T: Row> Tree<T> {
             }
         }
         for raw in rows.iter().flatten() {
-            prefetch_all(raw.bytes);
+            load_row(raw.bytes);
             raw.spill.into_iter().for_each(prefetch);
         }
         rows.iter()
@@ -225,7 +233,7 @@ impl<T: Row> Tree<T> {
             *row = run.page.next_with(*tag, 0).map(|at| run.raw(at));
         }
         for raw in found[..keys.len()].iter().flatten() {
-            prefetch_all(raw.bytes);
+            load_row(raw.bytes);
             raw.spill.into_iter().for_each(prefetch);
         }
         for (((key, leaf), tag), row) in keys.iter().zip(&leaves).zip(tags).zip(&mut found) {
