@@ -31,8 +31,10 @@ const JOBS: usize = 2;
 /// The keys of requests with fewer commands are loaded into the processor's cache together.
 const FEW: usize = 4;
 
-/// Most connections whose reads are answered before the first of them gets its replies.
+/// Most connections whose reads are answered before the first of them gets its replies, and the nanoseconds after which
+/// no further one is. So slow reads don't delay each other's replies.
 const TOGETHER: usize = 16;
+const TOGETHER_FOR: u64 = MS / 5;
 
 /// A read on a worker, which returns its result, its times, and its hits and misses.
 type LongRead = Job<(Vec<u8>, Stopwatch, Lookups)>;
@@ -247,7 +249,7 @@ impl RedisServer {
         clock: &mut dyn FnMut() -> Time,
         until: Time,
     ) -> usize {
-        let count = most.min(TOGETHER);
+        let (count, until) = (most.min(TOGETHER), until.min(self.now().plus(TOGETHER_FOR)));
         if count > 1 {
             let slots = (self.ready.iter().take(count)).filter_map(|id| self.slots.get(id));
             let requests = slots.map(|slot| &slot.connection.request);
