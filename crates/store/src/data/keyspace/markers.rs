@@ -205,7 +205,7 @@ mod tests {
             let mut clones = None;
             both[0].begin_loading();
             for at in 0..count {
-                known.push((random.next() % numbers) << ID_BITS | random.next() % 9);
+                known.push(((random.next() % numbers) << ID_BITS) | (random.next() % 9));
                 let last = known.len() - 1;
                 both.iter_mut().for_each(|it| it.insert(known[last]));
                 let mut moved = vec![last.saturating_sub(random.next() as usize % RECENT)];

@@ -36,7 +36,7 @@ fn lowest_for(hash: u64) -> u64 {
 
 #[inline]
 fn marker_of(number: u64, leaf: LeafId) -> u64 {
-    number << ID_BITS | u64::from(leaf) % IDS as u64
+    (number << ID_BITS) | (u64::from(leaf) % IDS as u64)
 }
 
 /// The index. Clones share it.
