@@ -34,8 +34,6 @@ pub struct Disk {
     clean: BTreeMap<String, BTreeSet<usize>>,
     /// The files that have zeros behind their bytes; false if those are truncated, but that isn't synced.
     preallocated: BTreeMap<String, bool>,
-    /// The first bytes of each file that have left the page cache.
-    pub(crate) uncached: BTreeMap<String, u64>,
     /// Names as last synced.
     names: Vec<String>,
     /// Operations that still succeed, all if None. The ones after them fail with `error`.
@@ -210,10 +208,6 @@ impl Forgetful {
 }
 
 impl Files for Forgetful {
-    fn uncache(&self, name: &str, length: u64) {
-        self.disk().uncached.insert(name.to_owned(), length);
-    }
-
     fn another(&self) -> Forgetful {
         self.clone()
     }

@@ -41,9 +41,6 @@ pub(crate) struct PieceWriter<F> {
     /// How long the file is.
     length: u64,
     unsynced: u64,
-    /// Whether synced bytes stay in the page cache. A start reads a saved state soon. A running replica's checkpoint would
-    /// take as many new pages as the state has, and clearing those costs more than the rest of its work.
-    is_read_soon: bool,
     buffer: Vec<u8>,
 }
 
@@ -64,7 +61,6 @@ impl<F: Files> PieceWriter<F> {
             version,
             length: 0,
             unsynced: 0,
-            is_read_soon: kind != Kind::Checkpoint,
             buffer: Vec::new(),
         };
         encode_in((version, kind), number, 0, 0, front, &mut writer.buffer);
@@ -87,9 +83,6 @@ impl<F: Files> PieceWriter<F> {
         if self.unsynced >= SYNCED_AT_ONCE {
             self.unsynced = 0;
             self.files.try_sync(&self.temporary)?;
-            if !self.is_read_soon {
-                self.files.uncache(&self.temporary, self.length);
-            }
         }
         Ok(())
     }
@@ -250,25 +243,5 @@ impl<F: Files> Source for Content<F> {
             bytes.extend_from_slice(&rest[..rest.len().min(count - bytes.len())]);
         }
         Ok(bytes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::FORMAT;
-    use crate::forgetful::Forgetful;
-
-    #[test]
-    fn a_checkpoint_leaves_the_page_cache_as_it_is_synced_and_a_saved_state_stays() {
-        for (kind, leaves) in [(Kind::Checkpoint, true), (Kind::Saved, false)] {
-            let files = Forgetful::default();
-            let mut writer =
-                PieceWriter::begin(files.clone(), "new", 0, (FORMAT, kind), &()).unwrap();
-            writer.put(&vec![0; SYNCED_AT_ONCE as usize]).unwrap();
-            let synced = writer.length;
-            writer.put(b"unsynced").unwrap();
-            assert_eq!(files.disk().uncached.get("new"), leaves.then_some(&synced));
-        }
     }
 }
