@@ -118,7 +118,8 @@ fn bitcount(space: &Keyspace, call: &mut Call<'_>) -> Done {
     })?;
     let (first, bytes, last) = split(bits);
     let singly = first.chain(last).filter(|at| bit(value, *at)).count();
-    call.count(singly + value.chunks(bytes).map(count_ones).sum::<usize>())
+    let in_bytes: u64 = value.chunks(bytes).map(simd_popcnt::popcnt).sum();
+    call.count(singly + usize::try_from(in_bytes).expect("the string is in memory"))
 }
 
 /// The bits before the first whole byte, the whole bytes, and the bits after them.
@@ -132,34 +133,6 @@ fn split(bits: Range<usize>) -> (Range<usize>, Range<usize>, Range<usize>) {
             8 * bytes.end..bits.end,
         ),
     }
-}
-
-/// Adds seven words at a time bit by bit, and then counts only the three words of the sums (Harley and Seal).
-fn count_ones(bytes: &[u8]) -> usize {
-    const LANES: usize = 4;
-    let add = |a: u64, b: u64, c: u64| (a ^ b ^ c, (a & b) | ((a ^ b) & c));
-    let (words, last) = bytes.as_chunks::<8>();
-    let (blocks, rest) = words.as_chunks::<{ 7 * LANES }>();
-    let mut counts = [0_u64; LANES];
-    for block in blocks {
-        for (lane, count) in counts.iter_mut().enumerate() {
-            let word = |row: usize| u64::from_ne_bytes(block[row * LANES + lane]);
-            let (one, first) = add(word(0), word(1), word(2));
-            let (other, second) = add(word(3), word(4), word(5));
-            let (ones, third) = add(one, other, word(6));
-            let (twos, fours) = add(first, second, third);
-            *count += u64::from(ones.count_ones())
-                + 2 * u64::from(twos.count_ones())
-                + 4 * u64::from(fours.count_ones());
-        }
-    }
-    let rest = rest
-        .iter()
-        .map(|word| u64::from_ne_bytes(*word).count_ones());
-    let singly = rest
-        .chain(last.iter().map(|byte| byte.count_ones()))
-        .map(u64::from);
-    usize::try_from(singly.chain(counts).sum::<u64>()).expect("the string is in memory")
 }
 
 /// The offset of the first byte that isn't this one.
