@@ -299,17 +299,20 @@ impl History {
             self.bytes = recent.bytes;
             self.forget_oldest();
         } else if recent.count > 0 {
-            for block in &mut recent.blocks {
-                let bytes = (block.records.len(), std::mem::take(&mut block.shared_bytes));
-                self.append(block.last, block.count, bytes, |all| {
-                    all.records.extend_from_slice(&block.records);
-                    all.shared.append(&mut block.shared);
-                });
+            for full in recent.blocks.drain(..recent.blocks.len() - 1) {
+                self.make_room(full.bytes());
+                self.count += full.count;
+                self.bytes += full.bytes();
+                self.blocks.push_back(full);
             }
-            // The next op uses the first block again.
-            recent.blocks.truncate(1);
-            recent.blocks[0].records.clear();
-            (recent.blocks[0].count, recent.count, recent.bytes) = (0, 0, 0);
+            // The last block is copied, so that short ops share a block here. The next op uses it again.
+            let block = &mut recent.blocks[0];
+            let bytes = (block.records.len(), std::mem::take(&mut block.shared_bytes));
+            self.append(block.last, block.count, bytes, |all| {
+                all.records.append(&mut block.records);
+                all.shared.append(&mut block.shared);
+            });
+            (block.count, recent.count, recent.bytes) = (0, 0, 0);
         }
     }
 
@@ -370,15 +373,20 @@ impl History {
         self.bytes += block.records.len() - before + shared;
     }
 
-    /// Adds a block with room for so many bytes, and forgets the oldest ones.
-    fn add_block(&mut self, bytes: usize, shared: usize) {
+    /// Ends the last block, and forgets the oldest ones, before a block of so many bytes is added.
+    fn make_room(&mut self, bytes: usize) {
         self.blocks.pop_back_if(|block| block.count == 0);
         if let Some(full) = self.blocks.back_mut() {
             full.records.shrink_to_fit();
         }
-        let room = BLOCK.max(bytes);
-        while self.bytes + room + shared > BYTES && self.strip_oldest() {}
+        while self.bytes + bytes > BYTES && self.strip_oldest() {}
         self.forget_oldest();
+    }
+
+    /// Adds a block with room for so many bytes.
+    fn add_block(&mut self, bytes: usize, shared: usize) {
+        let room = BLOCK.max(bytes);
+        self.make_room(room + shared);
         let (last, count, records) = (0, 0, Vec::with_capacity(room));
         self.blocks.push_back(Block {
             last,

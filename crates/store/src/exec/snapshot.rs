@@ -427,21 +427,21 @@ fn put_entry(db: u8, entry: &Entry<'_>, piece: &mut Piece) {
         (_, ValueRef::String(bytes, _)) => bytes,
         (count, _) => count.as_ref().map_or(&[], |count| count),
     };
-    let (expires, version) = (entry.expires.to_le_bytes(), entry.version.to_le_bytes());
-    let length = short(entry.key.len());
-    let kind = db << TYPE_BITS | kind;
-    put_record(
-        piece,
-        &[
-            &[kind],
-            &expires,
-            &version,
-            &length,
-            entry.key.prefix,
-            entry.key.rest,
-            rest,
-        ],
-    );
+    let mut front = [0; KEY_FRONT];
+    let mut free = &mut front[..];
+    for part in [
+        &short(KEY_FRONT - RECORD_FRONT + entry.key.len() + rest.len())[..],
+        &[db << TYPE_BITS | kind],
+        &entry.expires.to_le_bytes(),
+        &entry.version.to_le_bytes(),
+        &short(entry.key.len()),
+    ] {
+        let place = free.split_off_mut(..part.len());
+        place.expect("the front has room").copy_from_slice(part);
+    }
+    for part in [&front, entry.key.prefix, entry.key.rest, rest] {
+        piece.put(part);
+    }
     match entry.value {
         ValueRef::String(..) => {}
         ValueRef::Chunked(chunked) => {

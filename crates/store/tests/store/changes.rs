@@ -93,6 +93,31 @@ fn changes_are_told_in_order_and_by_prefix() {
 }
 
 #[test]
+fn ops_of_every_size_keep_their_changes_in_order() {
+    let mut kv = Kv::default();
+    let mut expected = Vec::new();
+    for count in [1, 300, 2, 75, 76, 77, 1, 1, 600, 3] {
+        for length in [1, 100, 255, 256, 1000] {
+            let first = expected.len();
+            let pair = |number| (format!("k{number}"), format!("{number:0length$}"));
+            expected.extend((first..first + count).map(pair));
+            let set = |(key, value): &(String, String)| format!("set {key} {value}");
+            let commands: Vec<_> = expected[first..].iter().map(set).collect();
+            let commands: Vec<_> = commands.iter().map(String::as_str).collect();
+            run(&mut kv, false, &commands);
+        }
+    }
+    let mut all = Vec::new();
+    let mut after = 0;
+    while after < present(&kv) {
+        let (more, upto) = changes(&kv, "", after);
+        all.extend(more);
+        after = upto;
+    }
+    assert!(all == expected);
+}
+
+#[test]
 fn who_asks_for_what_is_forgotten_is_told_so() {
     let compacted = |kv: &Kv, after| {
         ask(kv, "", Some(after), |result| match result {
