@@ -10,7 +10,7 @@
 use electrode_vr::{Digest, OpNumber, StoredCheckpoint, migrated};
 use serde::{Deserialize, Serialize};
 
-use crate::disk_log::checkpoint_name;
+use crate::disk_log::{checkpoint_name, parse_name};
 use crate::error::DiskError;
 use crate::files::{Files, NamedErrors};
 use crate::format::same_version;
@@ -40,6 +40,9 @@ pub struct CheckpointWriter<F> {
     piece: u32,
     /// The next byte of the content.
     next: u64,
+    /// The checkpoints that this one replaces. They leave the page cache as fast as this one enters it, so the kernel
+    /// reuses their pages, and a start still finds the latest checkpoint there.
+    replaced: Vec<String>,
 }
 
 impl<F: Files> CheckpointWriter<F> {
@@ -48,7 +51,7 @@ impl<F: Files> CheckpointWriter<F> {
     /// # Errors
     /// As the file system says.
     pub fn begin(
-        files: F,
+        mut files: F,
         checkpoint: StoredCheckpoint,
         piece: u32,
         version: u16,
@@ -61,6 +64,8 @@ impl<F: Files> CheckpointWriter<F> {
             piece,
         };
         let number = front.op.0;
+        let mut replaced = files.try_list()?;
+        replaced.retain(|name| parse_name(name, "checkpoint-").is_some_and(|op| op < number));
         let writer = PieceWriter::begin(
             files,
             TEMPORARY,
@@ -73,6 +78,7 @@ impl<F: Files> CheckpointWriter<F> {
             checkpoint,
             piece,
             next: 0,
+            replaced,
         })
     }
 
@@ -102,6 +108,9 @@ impl<F: Files> CheckpointWriter<F> {
             return self.writer.finish(&name).map(|()| false);
         }
         self.next += piece.len() as u64;
+        for name in &self.replaced {
+            self.writer.files.uncache(name, self.next);
+        }
         self.writer.put(&piece).map(|()| true)
     }
 }

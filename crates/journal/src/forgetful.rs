@@ -42,6 +42,9 @@ pub struct Disk {
     pub error: Failing,
     /// The birth time of all files. A test changes it to make them copies.
     pub birth: Option<u128>,
+    /// How many bytes of each file were last dropped from the page cache.
+    #[cfg(test)]
+    pub(crate) uncached: BTreeMap<String, u64>,
 }
 
 /// The error that operations fail with.
@@ -218,6 +221,11 @@ impl Files for Forgetful {
 
     fn birth(&self, _name: &str) -> Option<u128> {
         self.disk().birth
+    }
+
+    #[cfg(test)]
+    fn uncache(&self, name: &str, length: u64) {
+        self.disk().uncached.insert(name.to_owned(), length);
     }
 
     fn list(&mut self) -> io::Result<Vec<String>> {

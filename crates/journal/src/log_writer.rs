@@ -49,6 +49,10 @@ pub trait Checkpointer<F> {
     /// # Errors
     /// It can't be written.
     fn advance(&mut self) -> Result<(), DiskError>;
+    /// Whether the last checkpoint has ended so lately that another one would take too much of the disk's time.
+    fn is_resting(&self) -> bool {
+        false
+    }
     /// Whether a checkpoint of so many bytes is to be written now for the room that it frees (`Some(true)`), or
     /// has no room (`Some(false)`).
     fn by_room(&self, _length: u64) -> Option<bool> {
@@ -161,7 +165,9 @@ impl<F: Files, C: Checkpointer<F>> LogWriter<F, C> {
         {
             Some(is_due) => is_due && !is_busy && checkpoint.op > self.written,
             None if is_busy && is_long => false,
-            None => self.owed || self.log.checkpoint_is_due(length),
+            None if self.owed => true,
+            None if self.checkpointer.is_resting() && self.log.may_skip_checkpoint(length) => false,
+            None => self.log.checkpoint_is_due(length),
         }
     }
 

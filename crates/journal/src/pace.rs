@@ -76,6 +76,12 @@ impl<F: Files> DiskLog<F> {
         bytes >= share.min(self.longest.bytes / 2) || ops >= self.longest.ops / 2
     }
 
+    /// Whether a checkpoint of so many bytes may be left out while the disk rests from the last one.
+    pub(crate) fn may_skip_checkpoint(&self, length: u64) -> bool {
+        let most = length.saturating_add(self.longest.bytes);
+        self.bounds.is_long && self.since(self.checkpointed).1 < most
+    }
+
     /// Whether the log is as long as it may get. Then the checkpoint that is being written has to
     /// be finished before more is written.
     #[must_use]

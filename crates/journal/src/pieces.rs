@@ -32,7 +32,7 @@ type Verified = Result<(Vec<u8>, Range<usize>), DiskError>;
 /// A file that is being written.
 #[derive(Debug)]
 pub(crate) struct PieceWriter<F> {
-    files: F,
+    pub(crate) files: F,
     /// The name while it is being written.
     temporary: String,
     /// The file number that the records' checks cover.

@@ -8,7 +8,11 @@ use crate::forgetful::Forgetful;
 use crate::{Check, Checkpointer, DiskError, LogWriter};
 
 /// Writes each checkpoint at its start.
-struct AtOnce(OpNumber);
+#[derive(Default)]
+pub(super) struct AtOnce {
+    op: OpNumber,
+    pub(super) is_resting: bool,
+}
 
 impl Checkpointer<Forgetful> for AtOnce {
     fn start(
@@ -17,20 +21,24 @@ impl Checkpointer<Forgetful> for AtOnce {
         checkpoint: StoredCheckpoint,
         _: u16,
     ) -> Result<(), DiskError> {
-        self.0 = checkpoint.op;
+        self.op = checkpoint.op;
         write_checkpoint(&files, &checkpoint)
     }
 
     fn poll(&mut self) -> Result<Option<OpNumber>, DiskError> {
-        Ok(Some(self.0))
+        Ok(Some(self.op))
     }
 
     fn wait(&mut self) -> Result<OpNumber, DiskError> {
-        Ok(self.0)
+        Ok(self.op)
     }
 
     fn written(&self) -> u64 {
         u64::MAX
+    }
+
+    fn is_resting(&self) -> bool {
+        self.is_resting
     }
 
     fn advance(&mut self) -> Result<(), DiskError> {
@@ -41,7 +49,7 @@ impl Checkpointer<Forgetful> for AtOnce {
 /// A checkpoint, and one file of log after it.
 fn written() -> (Forgetful, Author, LogWriter<Forgetful, AtOnce>) {
     let (files, mut author) = (Forgetful::default(), Author::new());
-    let mut writer = LogWriter::new(open(&files).unwrap().0, AtOnce(OpNumber(0)));
+    let mut writer = LogWriter::new(open(&files).unwrap().0, AtOnce::default());
     for write in [
         author.enter(|_| 1),
         Write::Required(author.checkpoint()),

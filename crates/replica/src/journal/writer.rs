@@ -23,6 +23,13 @@ const PIECE: u32 = 1 << 20;
 /// How long the log waits at a time for a checkpoint that it has outrun.
 const PAUSE: Duration = Duration::from_millis(1);
 
+/// After a checkpoint the disk rests for so many times as long as that took. Otherwise long values would cause one
+/// checkpoint after the other, and those would take half of the disk's bandwidth.
+const REST: u32 = 4;
+
+/// The longest rest. A start replays the ops that have come during it, which takes at most as long.
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
 pub(super) struct Writer<F> {
     pub(super) log: LogWriter<F, CheckpointThread>,
     pub(super) shared: Arc<Shared>,
@@ -138,6 +145,9 @@ pub(super) struct CheckpointThread {
     room: Option<Arc<Room>>,
     /// As [`Checkpointer::room_for_log`].
     room_for_log: u64,
+    /// When the last checkpoint was started, and when the rest after it ends.
+    started: Instant,
+    rests_until: Instant,
 }
 
 type Outcome = Receiver<Result<OpNumber, DiskError>>;
@@ -151,6 +161,8 @@ impl CheckpointThread {
             written: Arc::default(),
             room,
             room_for_log: u64::MAX,
+            started: Instant::now(),
+            rests_until: Instant::now(),
         }
     }
 
@@ -162,6 +174,7 @@ impl CheckpointThread {
     fn join(&mut self) {
         if let Some((thread, _)) = self.running.take() {
             let _ = thread.join();
+            self.rests_until = Instant::now() + LONGEST_REST.min(REST * self.started.elapsed());
         }
     }
 }
@@ -179,6 +192,7 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
             self.room_for_log = room.begin_checkpoint(checkpoint.content.estimated_length());
         }
         self.written = Arc::default();
+        self.started = Instant::now();
         let progress = self.written.clone();
         let (done, outcome) = sync_channel(1);
         let thread = thread::Builder::new().name("checkpoint".into());
@@ -223,6 +237,10 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
     fn advance(&mut self) -> Result<(), DiskError> {
         thread::sleep(PAUSE);
         Ok(())
+    }
+
+    fn is_resting(&self) -> bool {
+        Instant::now() < self.rests_until
     }
 
     fn by_room(&self, length: u64) -> Option<bool> {
