@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 use std::io;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use electrode::without_signals;
@@ -20,13 +21,18 @@ const PERIODS: u64 = 3;
 /// the last time would make the next one longer still.
 const WHILE_FREEING: (u64, u64) = (3_000_000, 4);
 
-/// After so many milliseconds any thread that frees memory returns it, so they are more than a period.
-const PURGE_DELAY_MS: std::ffi::c_long = 5000;
+/// Free memory that the replica wants to keep is returned in one of so many periods.
+const KEPT_PERIODS: u64 = 20 * PERIODS;
+
+/// After so many milliseconds any thread that frees memory returns it, so they are more than [`KEPT_PERIODS`].
+const PURGE_DELAY_MS: std::ffi::c_long = 120_000;
 
 /// The thread that frees a block of so many KiB returns it at once. No block has that size.
 const PURGED_AT_ONCE_KIB: std::ffi::c_long = 1 << 30;
 
 static IS_DUE: AtomicBool = AtomicBool::new(false);
+static KEEPS: AtomicBool = AtomicBool::new(false);
+static PURGER: OnceLock<Thread> = OnceLock::new();
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
@@ -55,13 +61,27 @@ pub(super) fn return_freed_memory() -> io::Result<()> {
     let work = || {
         // mimalloc ignores the call in a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
-        for round in (1..=PERIODS).cycle() {
-            thread::sleep(PERIOD);
-            collect(true);
-            IS_DUE.fetch_or(round == PERIODS, Ordering::Relaxed);
+        for round in (1..=KEPT_PERIODS).cycle() {
+            thread::park_timeout(PERIOD);
+            if round == KEPT_PERIODS || !KEEPS.load(Ordering::Relaxed) {
+                collect(true);
+            }
+            IS_DUE.fetch_or(round % PERIODS == 0, Ordering::Relaxed);
         }
     };
-    without_signals(|| thread::Builder::new().name("purge".into()).spawn(work))?.map(drop)
+    let purger = without_signals(|| thread::Builder::new().name("purge".into()).spawn(work))??;
+    PURGER.get_or_init(|| purger.thread().clone());
+    Ok(())
+}
+
+/// Sets whether the process keeps its free pages for reuse. When that ends, they are returned at once.
+pub(super) fn keep_free_memory(keeps: bool) {
+    if KEEPS.load(Ordering::Relaxed) != keeps {
+        KEEPS.store(keeps, Ordering::Relaxed);
+        if let Some(purger) = PURGER.get().filter(|_| !keeps) {
+            purger.unpark();
+        }
+    }
 }
 
 thread_local! {

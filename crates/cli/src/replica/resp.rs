@@ -318,6 +318,8 @@ impl LocalClient for Port {
         super::allocator::release_pages(replica.clock);
         let interest = self.server.poll(&mut replica, &mut self.sockets);
         self.defragmenter.poll(&self.machine, replica.clock);
+        #[cfg(feature = "mimalloc")]
+        super::allocator::keep_free_memory(self.defragmenter.keeps_free_memory());
         if let Some(settings) = self.machine.stored_settings() {
             self.reserve.check(settings.memory_limit.unwrap_or(0));
         }

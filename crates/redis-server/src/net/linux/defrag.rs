@@ -1,4 +1,5 @@
-//! Decides when the store is defragmented, and for how long at a time.
+//! Decides when memory goes back to the system: when the store is defragmented and for how long at a time, and whether
+//! the allocator keeps its free pages.
 
 use electrode_redis_machine::Machine;
 use electrode_store::Policy;
@@ -37,6 +38,10 @@ const QUIET_CHECKS: u32 = 3;
 /// So many passes then need no rest, if there was a change for every so many bytes of the footprint since the last such passes.
 const EAGER: (u32, u64) = (3, 4096);
 
+/// No free memory is kept for so many nanoseconds after the store has shrunk, or was near its limit. Another thread may
+/// still be freeing the data.
+const RETURNING: u64 = 10_000_000_000;
+
 /// The process's resident memory and the store's allocated bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
@@ -70,11 +75,15 @@ impl Lull {
             self.checks = 0;
         }
         self.checks = self.checks.saturating_add(1);
-        let is_quiet = self.checks > QUIET_CHECKS;
+        let is_quiet = self.is_quiet();
         if is_quiet && change.abs_diff(self.load_ended) > footprint / EAGER.1 {
             (self.load_ended, self.passes) = (change, EAGER.0);
         }
         is_quiet && self.passes > 0
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.checks > QUIET_CHECKS
     }
 
     fn count_pass(&mut self) {
@@ -102,6 +111,9 @@ pub struct Defragmenter {
     lull: Lull,
     /// A pass drops the records of an earlier eviction policy.
     policy: Option<Policy>,
+    keeps_free_memory: bool,
+    /// The earliest time at which free memory may be kept.
+    returns_memory_until: Time,
 }
 
 impl Defragmenter {
@@ -166,6 +178,28 @@ impl Defragmenter {
             || store
                 .most_footprint()
                 .is_some_and(|most| sizes.resident > most);
+        self.decide_on_free_memory(now, has_shrunk, sizes.resident, store.most_footprint());
+    }
+
+    /// Near the limit, resident memory decides when writes wait and passes start, so it must not include free pages.
+    fn decide_on_free_memory(
+        &mut self,
+        now: Time,
+        has_shrunk: bool,
+        resident: u64,
+        most_footprint: Option<u64>,
+    ) {
+        if has_shrunk || most_footprint.is_some_and(|most| resident > most / 4 * 3) {
+            self.returns_memory_until = now.plus(RETURNING);
+        }
+        self.keeps_free_memory = !self.lull.is_quiet() && now >= self.returns_memory_until;
+    }
+
+    /// Whether the allocator should keep its free pages. Under writes the log and the snapshots take them again within
+    /// seconds, and each page that has gone back to the system costs a fault.
+    #[must_use]
+    pub fn keeps_free_memory(&self) -> bool {
+        self.keeps_free_memory
     }
 
     /// Checks need none, since heartbeats wake a replica.
@@ -198,6 +232,27 @@ mod tests {
         assert_eq!(defragmenter.begin_slice(1), SLICE);
         defragmenter.is_needed = true;
         assert_eq!(defragmenter.begin_slice(2), SLICE);
+    }
+
+    #[test]
+    fn free_memory_is_kept_only_under_writes_that_need_none_back() {
+        let mut defragmenter = Defragmenter::default();
+        let mut now = Time(0);
+        let mut keeps = |after, change, has_shrunk, resident, most| {
+            now = now.plus(after);
+            defragmenter.lull.allows_pass(change, 0);
+            defragmenter.decide_on_free_memory(now, has_shrunk, resident, most);
+            defragmenter.keeps_free_memory()
+        };
+        assert!(keeps(PERIOD, 1, false, u64::MAX, None));
+        assert!(keeps(PERIOD, 2, false, 750, Some(1000)));
+        assert!(!keeps(PERIOD, 3, false, 751, Some(1000)), "near the limit");
+        assert!(!keeps(RETURNING - 1, 4, false, 500, Some(1000)));
+        assert!(keeps(1, 5, false, 500, Some(1000)));
+        assert!(!keeps(PERIOD, 6, true, 500, None), "the store has shrunk");
+        assert!(keeps(RETURNING, 7, false, 500, None));
+        let idle = [(); 4].map(|()| keeps(PERIOD, 7, false, 500, None));
+        assert_eq!(idle, [true, true, false, false]);
     }
 
     #[test]
