@@ -540,7 +540,7 @@ impl<'m> Process<'m> {
         if timeout.is_some_and(|it| it <= POLL) || uses_threads || !self.polling.is_due(reads) {
             return self.reactor.wait(timeout);
         }
-        let mut ready = Ready::default();
+        let mut ready = self.reactor.wait(Some(0))?;
         while ready == Ready::default() && clock::now() < now.plus(POLL) {
             // The client may be waiting for this processor.
             crate::calls::counted(std::thread::yield_now);
