@@ -57,6 +57,10 @@ const MEDIUM: Setting = Setting {
     keys: 100_000,
     ..LARGE
 };
+const MEDIUM_ON_VETH: Setting = Setting {
+    link: Link::Veth,
+    ..MEDIUM
+};
 
 const fn of_long_values(value_bytes: usize) -> Setting {
     Setting {
@@ -68,7 +72,7 @@ const fn of_long_values(value_bytes: usize) -> Setting {
 }
 
 /// Setting, command, connections and pipeline.
-const ROWS: [(Setting, Work, usize, usize); 14] = [
+const ROWS: [(Setting, Work, usize, usize); 15] = [
     (LARGE, Work::Set, 50, 1),
     (LARGE, Work::Set, 50, 16),
     (LARGE, Work::Get, 1, 1),
@@ -80,17 +84,10 @@ const ROWS: [(Setting, Work, usize, usize); 14] = [
     (SMALL, Work::Set, 50, 16),
     (LARGE, Work::Creation, 50, 16),
     (MEDIUM, Work::Creation, 50, 16),
-    (
-        Setting {
-            link: Link::Veth,
-            ..MEDIUM
-        },
-        Work::Get,
-        200,
-        1,
-    ),
+    (MEDIUM_ON_VETH, Work::Get, 200, 1),
     (of_long_values(16 << 10), Work::Set, 50, 1),
     (of_long_values(1_000_000), Work::Set, 8, 1),
+    (MEDIUM_ON_VETH, Work::Get, 4, 1),
 ];
 
 /// The wanted rows of one setting.
