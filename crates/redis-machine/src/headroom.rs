@@ -72,11 +72,18 @@ impl Headroom {
     }
 
     fn allowance(&mut self, now: Duration, limit: u64) -> u64 {
-        let free = (limit / 100 * FREE).max(*self.first.get_or_insert(self.resident));
+        let ceiling = (limit / 100).saturating_mul(CEILING);
+        // Memory that a process above the ceiling has returned isn't allowed again.
+        let first = match self.first {
+            Some(first) => first.min(self.resident.max(ceiling)),
+            None => self.resident,
+        };
+        self.first = Some(first);
+        let free = (limit / 100 * FREE).max(first);
         if self.resident <= free {
             return free;
         }
-        let room = (limit / 100).saturating_mul(CEILING).saturating_sub(free);
+        let room = ceiling.saturating_sub(free);
         let since = *self.tight_since.get_or_insert(now);
         let tight = now.saturating_sub(since).as_secs_f64();
         let earned = tight / (tight + limit as f64 / SNAPSHOT_RATE);
@@ -136,6 +143,17 @@ mod tests {
         assert!(admits(0, LIMIT / 2) && !admits(1, 2 * LIMIT) && !admits(1000, 2 * LIMIT));
         assert!(admits(1001, 2 * LIMIT) && admits(1001, 2 * LIMIT));
         assert!(!admits(1001, 2 * LIMIT + 1000) && admits(1002, 2 * LIMIT + 1000));
+    }
+
+    #[test]
+    fn memory_that_is_returned_after_the_limit_was_lowered_is_not_allowed_again() {
+        let mut headroom = Headroom::default();
+        let mut admits = |ms, bytes| {
+            let now = Duration::from_millis(ms);
+            headroom.admits(now, LIMIT, || Some(bytes)).0
+        };
+        assert!(admits(0, 3 * LIMIT) && admits(1, LIMIT / 2) && admits(2, LIMIT));
+        assert!(!admits(3, LIMIT + LIMIT / 5));
     }
 
     #[test]
