@@ -41,7 +41,7 @@ pub struct CheckpointWriter<F> {
     /// The next byte of the content.
     next: u64,
     /// The checkpoints that this one replaces. They leave the page cache as fast as this one enters it, so the kernel
-    /// reuses their pages, and a start still finds the latest checkpoint there.
+    /// reuses their pages, and a start finds this one there once it is finished.
     replaced: Vec<String>,
 }
 

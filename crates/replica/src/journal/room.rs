@@ -205,6 +205,12 @@ impl Room {
         self.measure().is_none_or(|it| it.has(bytes))
     }
 
+    /// Whether more of the file system is available than is used. All shards on it can then write a checkpoint at once.
+    pub(super) fn is_mostly_free(&self) -> bool {
+        statvfs(&self.log)
+            .is_ok_and(|space| space.f_bavail > space.f_blocks.saturating_sub(space.f_bfree))
+    }
+
     /// As [`electrode_journal::Checkpointer::by_room`].
     pub(super) fn verdict(&self, state: u64) -> Option<bool> {
         self.state.store(state, Relaxed);

@@ -240,7 +240,7 @@ impl<F: Files> Checkpointer<F> for CheckpointThread {
     }
 
     fn is_resting(&self) -> bool {
-        Instant::now() < self.rests_until
+        Instant::now() < self.rests_until && self.room.as_deref().is_none_or(Room::is_mostly_free)
     }
 
     fn by_room(&self, length: u64) -> Option<bool> {
