@@ -182,6 +182,7 @@ impl Defragmenter {
     }
 
     /// Near the limit, resident memory decides when writes wait and passes start, so it must not include free pages.
+    /// Without a limit, other processes may need those pages.
     fn decide_on_free_memory(
         &mut self,
         now: Time,
@@ -189,7 +190,7 @@ impl Defragmenter {
         resident: u64,
         most_footprint: Option<u64>,
     ) {
-        if has_shrunk || most_footprint.is_some_and(|most| resident > most / 4 * 3) {
+        if has_shrunk || most_footprint.is_none_or(|most| resident > most / 4 * 3) {
             self.returns_memory_until = now.plus(RETURNING);
         }
         self.keeps_free_memory = !self.lull.is_quiet() && now >= self.returns_memory_until;
@@ -244,14 +245,15 @@ mod tests {
             defragmenter.decide_on_free_memory(now, has_shrunk, resident, most);
             defragmenter.keeps_free_memory()
         };
-        assert!(keeps(PERIOD, 1, false, u64::MAX, None));
-        assert!(keeps(PERIOD, 2, false, 750, Some(1000)));
-        assert!(!keeps(PERIOD, 3, false, 751, Some(1000)), "near the limit");
-        assert!(!keeps(RETURNING - 1, 4, false, 500, Some(1000)));
-        assert!(keeps(1, 5, false, 500, Some(1000)));
-        assert!(!keeps(PERIOD, 6, true, 500, None), "the store has shrunk");
-        assert!(keeps(RETURNING, 7, false, 500, None));
-        let idle = [(); 4].map(|()| keeps(PERIOD, 7, false, 500, None));
+        let most = Some(1000);
+        assert!(!keeps(PERIOD, 1, false, 1, None), "there is no limit");
+        assert!(keeps(RETURNING, 2, false, 750, most));
+        assert!(!keeps(PERIOD, 3, false, 751, most), "near the limit");
+        assert!(!keeps(RETURNING - 1, 4, false, 500, most));
+        assert!(keeps(1, 5, false, 500, most));
+        assert!(!keeps(PERIOD, 6, true, 500, most), "the store has shrunk");
+        assert!(keeps(RETURNING, 7, false, 500, most));
+        let idle = [(); 4].map(|()| keeps(PERIOD, 7, false, 500, most));
         assert_eq!(idle, [true, true, false, false]);
     }
 
