@@ -27,7 +27,10 @@ in
   };
   # The configurations that a scenario can deploy besides.
   deployments = {
-    changed.memoryLimitMiB = 256;
+    changed = {
+      memoryLimitMiB = 256;
+      settings.io-threads = 2;
+    };
     stopped.autoStart = false;
   };
 }

@@ -139,9 +139,25 @@ def fail_over() -> None:
     wait_group()
 
 
+def io_thread_wakeups(replica) -> int:
+    status = "$(grep -ls '^Name:.io-[0-9]' /proc/[0-9]*/task/*/status)"
+    return sum(map(int, replica.succeed(f"sed -n 's/^voluntary_ctxt_switches://p' /dev/null {status}").split()))
+
+
+def check_io_threads() -> None:
+    """The I/O threads of each machine serve a client, under the unit's restrictions."""
+    for replica, host in zip(replicas, HOSTS, strict=True):
+        before = io_thread_wakeups(replica)
+        # Forced threads take turns with the replica's thread, so the pings have to last for several turns.
+        assert client.succeed(redis_cli(host, "-r 50 -i 0.01 ping")).split() == ["PONG"] * 50
+        assert io_thread_wakeups(replica) > before
+
+
 def change_configuration() -> None:
     before = processes()
     for replica in replicas:
+        # Emulated clients are too slow for the load from which connections use the threads.
+        replica.succeed("systemctl set-environment ELECTRODE_TEST_FORCE_IO_THREADS=1")
         deploy(replica, "changed")
         wait_group()
     assert all(old != new for old, new in zip(before, processes(), strict=True))
@@ -243,6 +259,8 @@ def follow_manual(scenario: str, shards: int) -> None:
             change_configuration()
         with subtest("the group key changes without a restart"):
             rotate_group_key()
+    with subtest("the changed configuration's I/O threads serve the clients"):
+        check_io_threads()
     with subtest("the password and the certificate change without a restart"):
         change_password_and_certificate()
     with subtest("all machines reboot"), writing():
