@@ -266,7 +266,7 @@ fn await_quorum(addresses: &[SocketAddr], timeout: Duration) -> anyhow::Result<(
             true => return Ok(()),
             false if Instant::now() < until => sleep(PAUSE),
             false => bail!(MembershipError::NotYet(format!(
-                "{health}. No shard was changed: start the machines that `electrode status` misses, and repeat the command"
+                "{health}. The change needs a quorum in every shard. No shard was changed: start the machines that `electrode status` misses, and repeat the command"
             ))),
         }
     }

@@ -1,6 +1,6 @@
 //! Decides from the answers whether the group can serve requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::Answer;
@@ -39,8 +39,11 @@ impl Health {
     #[must_use]
     pub fn of(answers: &[Answer]) -> Health {
         let voters = || answers.iter().filter(|answer| answer.votes);
+        // A replica counts once, even if it answers for two members that are listed at its address.
+        let mut counted = BTreeSet::new();
         let reports: Vec<&StatusReport> = voters()
             .filter_map(|answer| answer.report.as_ref().ok())
+            .filter(|report| counted.insert((&report.group, report.index, &report.address)))
             .collect();
         let mut views: BTreeMap<(u32, u64), Vec<&StatusReport>> = BTreeMap::new();
         for report in reports.iter().filter(|report| report.status == "normal") {
@@ -312,6 +315,21 @@ mod tests {
             with(|report| report.lost_writes = Some("file".into())),
             (true, false, false)
         );
+    }
+
+    #[test]
+    fn a_replica_that_answers_for_two_members_counts_once() {
+        for twice in ["primary", "backup"] {
+            let other = if twice == "primary" {
+                "backup"
+            } else {
+                "primary"
+            };
+            let mut answers = answers(&[twice, other, twice].map(|role| ("normal", 0, role)));
+            answers[2].report.as_mut().unwrap().index = 0;
+            let health = Health::of(&answers);
+            assert!(health.serves() && !health.is_whole(), "{health}");
+        }
     }
 
     #[test]
