@@ -26,5 +26,9 @@ pub const FINGERPRINTS: u32 = 5;
 /// that it compares.
 pub const MEASURED: u32 = 6;
 
+/// Release 0.7.0: a group without a chosen memory limit takes one from its voters' machines, and a new group has no
+/// keyspace events.
+pub const SAFE_DEFAULTS: u32 = 7;
+
 /// The highest level that this release knows.
-pub const LATEST: u32 = MEASURED;
+pub const LATEST: u32 = SAFE_DEFAULTS;
