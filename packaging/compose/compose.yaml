@@ -4,7 +4,6 @@ name: electrode
 x-replica: &replica
   # The result of `nix build .#oci-image`.
   image: electrode:0.6.0
-  # A replica exits until the names of all three resolve.
   restart: unless-stopped
   stop_grace_period: 30s
   configs:

@@ -3,6 +3,7 @@
 //!
 //! Every test needs root. The rules (R1 to R17) are those of `docs/internals/fast-path.md`.
 
+mod absent_names;
 mod backup;
 mod bad_links;
 mod clocks;

@@ -56,7 +56,9 @@ edges! {
         "electrode-wire"
     ] never LOADERS;
     "electrode-status" may ["electrode-client", "electrode-vr", "electrode-wire"] never LOADERS;
-    "electrode-client" may ["electrode-parts", "electrode-transport", "electrode-vr", "electrode-wire"] never LOADERS;
+    "electrode-client" may [
+        "electrode-config", "electrode-parts", "electrode-transport", "electrode-vr", "electrode-wire"
+    ] never LOADERS;
     "electrode-redis-server" may [
         "electrode-store", "electrode-client", "electrode-config", "electrode-driver", "electrode-parts",
         "electrode-redis-machine", "electrode-transport", "electrode-vr", "electrode-wire"

@@ -4,17 +4,19 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use electrode_client::GroupKey;
-use electrode_config::Config;
+use electrode_config::{Config, Resolver};
 use electrode_replica::StatusReport;
 use electrode_wire::{Key, Keys};
 
 /// Reads the configuration and the keys from their files.
 pub type Load = Box<dyn Fn() -> Result<(Config, Keys)>>;
 
-fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>> {
-    let (addresses, unknown) = config.resolve_known()?;
-    unknown.iter().for_each(|error| log!("warning: {error}"));
-    Ok(addresses)
+fn resolver(config: &Config) -> Result<Resolver> {
+    let resolver = Resolver::new(config)?;
+    for failure in resolver.failures() {
+        log!("warning: {failure}");
+    }
+    Ok(resolver)
 }
 
 /// The configuration and the keys by which an archiver reaches its group.
@@ -32,7 +34,7 @@ impl Access {
     pub fn read(load: Load) -> Result<Access> {
         let (config, keys) = load()?;
         Ok(Access {
-            addresses: known_addresses(&config)?,
+            addresses: resolver(&config)?.addresses(),
             load,
             config,
             keys,
@@ -57,16 +59,15 @@ impl Access {
         if (&config.replicas, config.encrypt, keys) == old {
             return Ok(false);
         }
-        (self.addresses, self.config, self.keys) = (known_addresses(&config)?, config, keys);
+        (self.addresses, self.config, self.keys) = (resolver(&config)?.addresses(), config, keys);
         log!("reloaded the configuration and the keys");
         Ok(true)
     }
 
     /// Follows names whose addresses have changed.
     pub(super) fn resolve_again(&mut self) {
-        if let Ok((addresses, _)) = self.config.resolve_known() {
-            self.addresses = addresses;
-        }
+        let before = std::mem::take(&mut self.addresses);
+        self.addresses = Resolver::starting_from(&self.config, before).refresh();
     }
 
     /// The key that most of these replicas accept, and whether any does. A report is not

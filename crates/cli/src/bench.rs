@@ -195,7 +195,7 @@ pub(crate) fn run(arguments: Bench) -> ExitCode {
 fn measure(arguments: &Bench) -> Result<BenchReport, BenchError> {
     check::arguments(arguments)?;
     let config = Config::load(config_path(arguments.config.clone()))?;
-    let replicas = config.resolve()?;
+    let replicas = crate::member::known_addresses(&config)?;
     let key = crate::connect::key_for(&config, arguments.client_key_file.as_ref());
     let key = key.and_then(|key| match config.encrypt {
         true => Ok(Some(electrode_client::encryption::encrypting(key)?)),

@@ -9,7 +9,7 @@ use electrode_config::Config;
 
 use crate::arguments::config_path;
 
-/// Check a configuration file without resolving names or touching the network.
+/// Check a configuration file, and warn of names that don't resolve.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
@@ -33,6 +33,12 @@ pub(crate) fn run(arguments: Check) -> ExitCode {
     };
     for warning in &config.warnings {
         eprintln!("warning: {warning}");
+    }
+    // The file may be meant for other machines, or its replicas may be down, so it stays valid.
+    if config.has_names()
+        && let Err(error) = crate::member::resolver(&config)
+    {
+        eprintln!("warning: {error}");
     }
     let count = config.replicas.len();
     let mut text = format!(

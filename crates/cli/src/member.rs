@@ -14,7 +14,7 @@ use electrode::ClientKey;
 use electrode_client::GroupKey;
 use electrode_client::MembershipError;
 use electrode_client::membership::{as_config, check_addresses};
-use electrode_config::{Config, ResolveError, with_own_replicas};
+use electrode_config::{Config, ResolveError, Resolver, with_own_replicas};
 use electrode_replica::query::Health;
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId};
 use electrode_wire::{Key, Keys};
@@ -115,14 +115,18 @@ pub(crate) fn config_and_keys(
     Ok((config, keys))
 }
 
-/// The addresses at which to ask a group. A name that doesn't resolve is only a warning, since the
-/// replicas that answer know the other members.
-pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, ResolveError> {
-    let (addresses, unknown) = config.resolve_known()?;
-    for error in unknown {
-        eprintln!("warning: {error}");
+/// Resolves the group's names. One that doesn't resolve is a replica that is down, and only a warning.
+pub(crate) fn resolver(config: &Config) -> Result<Resolver, ResolveError> {
+    let resolver = Resolver::new(config)?;
+    for failure in resolver.failures() {
+        eprintln!("warning: {failure}");
     }
-    Ok(addresses)
+    Ok(resolver)
+}
+
+/// The addresses at which to ask a group. The replicas that answer know the other members.
+pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, ResolveError> {
+    Ok(resolver(config)?.addresses())
 }
 
 /// Does what the words say; returns what is printed.

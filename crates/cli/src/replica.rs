@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use argh::FromArgs;
-use electrode::{Accelerate, Builder, Config, Durability, ResolveError, RunError, StateMachine};
+use electrode::{Accelerate, Builder, Config, Durability, RunError, StateMachine};
 use electrode_redis_machine::settings::ports::Announced;
 use electrode_redis_machine::settings::{LEAST_MEMORY_MIB, OtherFlags};
 use electrode_redis_server::StartError;
@@ -334,13 +334,14 @@ fn serve(arguments: Replica, words: &log::Words) -> Result<(), (String, u8)> {
     let prepared = resp::ServerOptions::new(&arguments)
         .and_then(|options| Checked::new(&arguments).map(|checked| (options, checked)));
     let (options, checked) = prepared.map_err(|error| {
-        // The resolver may know the name at the next start, or the network may be up.
-        let may_pass = matches!(
-            error.downcast_ref(),
-            Some(RunError::Resolve(ResolveError::Unknown { .. }) | RunError::Replica(_))
-        );
+        // The network may be up at the next start.
+        let cause = error.downcast_ref::<electrode_replica::RunError>();
+        let may_pass = cause.is_some_and(|cause| !cause.wants_a_person());
         (format!("{error:#}"), if may_pass { 1 } else { USAGE })
     })?;
+    let Some(checked) = checked else {
+        return Ok(());
+    };
     let first = options
         .as_ref()
         .map_or(arguments.quota(), |options| options.first);
@@ -415,7 +416,8 @@ struct Checked {
 }
 
 impl Checked {
-    fn new(arguments: &Replica) -> anyhow::Result<Checked> {
+    /// `None`: a signal has stopped the replica while it waited for a name.
+    fn new(arguments: &Replica) -> anyhow::Result<Option<Checked>> {
         let file = Config::load(config_path(arguments.config.clone()))?;
         let config = shards::of_shard(
             shards::file_at_start(file, arguments),
@@ -461,14 +463,24 @@ impl Checked {
         }
         let credentials = key::credentials();
         let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
-        let state_dir = arguments.state_dir();
-        let replicas = electrode::replica_addresses(&config, index, &state_dir, keys.own)?;
+        let search = electrode_replica::AddressSearch {
+            config: config.clone(),
+            own: electrode_vr::ReplicaId(index),
+            state_dir: arguments.state_dir(),
+            key: electrode_client::GroupKey {
+                key: keys.own,
+                encrypts: config.encrypt,
+            },
+        };
+        let Some(replicas) = search.wait(None, true)? else {
+            return Ok(None);
+        };
         sentinel::check_family(
             arguments,
             config.cluster.is_some(),
             replicas[usize::from(index)],
         )?;
-        Ok(Checked {
+        Ok(Some(Checked {
             // A credential that says `none` has no key to read.
             key_file: key::key_file(arguments.group_key_file.clone())
                 .filter(|_| keys.own != Key::UNKEYED),
@@ -478,7 +490,7 @@ impl Checked {
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
             replicas,
             config,
-        })
+        }))
     }
 }
 

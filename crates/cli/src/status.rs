@@ -94,6 +94,15 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
     }
 }
 
+/// Asks the members of the configuration's group.
+fn ask_configured(config: &Config, timeout: Duration) -> anyhow::Result<Vec<Answer>> {
+    let resolver = crate::member::resolver(config)?;
+    let answers = ask_group(&resolver.addresses(), timeout)?;
+    Ok(electrode_replica::query::with_unresolved(
+        answers, &resolver,
+    ))
+}
+
 /// Asks once, and returns the answers as text.
 pub(crate) fn describe(
     arguments: &Status,
@@ -102,8 +111,7 @@ pub(crate) fn describe(
     let config = Config::load(config_path(arguments.config.clone()))?;
     let listing = Listing::within(&config, patience);
     let config = &listing.config;
-    let addresses = crate::member::known_addresses(config)?;
-    let answers = ask_group(&addresses, patience)?;
+    let answers = ask_configured(config, patience)?;
     let health = Health::of(&answers);
     let groups = cluster::ask(&listing, &answers, patience);
     let verdict = Verdict::of(&health).max(cluster::verdict(config, &groups));

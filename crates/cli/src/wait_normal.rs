@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use argh::FromArgs;
-use electrode_config::Config;
+use electrode_config::{Config, Resolver};
 use electrode_replica::query::{self, Answer};
 
 use crate::arguments::config_path;
@@ -73,7 +73,7 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
         );
     }
     // It warns once of names that don't resolve.
-    crate::member::known_addresses(&config)?;
+    crate::member::resolver(&config)?;
     let until = Instant::now() + Duration::from_secs(arguments.timeout);
     loop {
         // The cluster may name its shards only when some replicas are back.
@@ -94,8 +94,9 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
 }
 
 fn missing_in(config: &Config, wanted: Option<usize>) -> anyhow::Result<Option<String>> {
-    let (addresses, _) = config.resolve_known()?;
-    let mut answers = query::ask_group(&addresses, ANSWER).context("a socket")?;
+    let resolver = Resolver::new(config)?;
+    let answers = query::ask_group(&resolver.addresses(), ANSWER).context("a socket")?;
+    let mut answers = query::with_unresolved(answers, &resolver);
     if let Some(index) = wanted {
         let indexes: Vec<String> = answers.iter().map(|it| it.index.to_string()).collect();
         answers.retain(|answer| answer.index == index);

@@ -11,6 +11,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use electrode_config::Resolver;
 use electrode_transport::Endpoint;
 use electrode_vr::{Epoch, MAX_REPLICAS, OpNumber, ReplicaId, SyncReply, SyncRequest, Time};
 use electrode_wire::pack::{is_train, join};
@@ -22,13 +23,14 @@ use smol::future::FutureExt;
 use crate::RequestError;
 use crate::datagrams::{any_source, never_fragment, parts_of_client};
 use crate::load::Load;
-use crate::routes::{Resolver, Routes};
+use crate::routes::Routes;
 use crate::session::{Session, Settings, Wanted};
 use crate::tcp::Tcp;
 use crate::train::send_train;
 use crate::unbatched::Unbatched;
 
-/// How long all replicas may be silent before their names are resolved again, in nanoseconds.
+/// How long all replicas may be silent before their names are resolved again, and the least time between
+/// two attempts, in nanoseconds.
 const RESOLVE_AFTER: u64 = 1_000_000_000;
 
 /// The result of a request, and its op's number if the reply has one.
@@ -48,7 +50,7 @@ pub struct Options {
     pub window: usize,
     /// The key to sign requests with, if the group wants one. Replies have to be signed with it, too.
     pub key: Option<ClientKey>,
-    /// Gives the addresses again while no replica answers, if they come from names.
+    /// Gives the addresses again while no replica answers or one has no address, if they come from names.
     pub resolver: Option<Resolver>,
 }
 
@@ -62,6 +64,16 @@ impl Options {
             window: 64,
             key: None,
             resolver: None,
+        }
+    }
+
+    /// The same for the group whose names this resolver follows.
+    #[must_use]
+    pub fn following(resolver: Resolver) -> Options {
+        let replicas = resolver.addresses();
+        Options {
+            resolver: resolver.config().has_names().then_some(resolver),
+            ..Options::new(replicas)
         }
     }
 }
@@ -156,6 +168,8 @@ struct State {
     routes: Routes,
     /// Before this time no names are resolved.
     resolve_at: Time,
+    /// Whether a request was due for a member without an address since names were last resolved.
+    lacks_address: bool,
     endpoint: Endpoint,
     tcp: Tcp,
     waiting: Waiting,
@@ -192,9 +206,13 @@ impl Client {
         };
         let mut session = Session::new(settings, RandomState::new().hash_one(std::process::id()));
         let mut first = Epoch::first(&options.replicas);
-        first
-            .members
-            .retain(|member| peers[member.replica.index()].is_some());
+        // A replica whose name doesn't resolve still counts in the order of the primaries.
+        let unresolved = options.resolver.as_ref().map(Resolver::unresolved);
+        let unresolved = unresolved.unwrap_or_default();
+        first.members.retain(|member| {
+            let index = member.replica.index();
+            peers[index].is_some() || unresolved.contains(&index)
+        });
         if (1..count).contains(&first.members.len()) {
             session.set_members(&first);
         }
@@ -213,6 +231,7 @@ impl Client {
                 peers: vec![None; MAX_REPLICAS],
                 routes: Routes::new(&options.replicas),
                 resolve_at: Time(0),
+                lacks_address: false,
                 endpoint,
                 tcp,
                 waiting: HashMap::default(),
@@ -619,18 +638,19 @@ impl Shared {
         }
     }
 
-    /// Resolves the names again, off this thread, if no replica answers.
-    fn resolve_if_silent(self: &Arc<Shared>, state: &mut State, now: Time) {
+    /// Resolves the names again, off this thread, if no replica answers or a member has no address.
+    fn resolve_if_due(self: &Arc<Shared>, state: &mut State, now: Time) {
         let silent = state.routes.silent_since();
-        let due =
-            silent.is_some_and(|since| since.plus(RESOLVE_AFTER).max(state.resolve_at) <= now);
-        let Some(Resolver(resolve)) = self.resolver.as_ref().filter(|_| due) else {
+        let is_silent = silent.is_some_and(|since| since.plus(RESOLVE_AFTER) <= now);
+        let is_due = (is_silent || state.lacks_address) && state.resolve_at <= now;
+        let Some(resolver) = self.resolver.as_ref().filter(|_| is_due).cloned() else {
             return;
         };
         state.resolve_at = Time(u64::MAX);
-        let (shared, resolve) = (Arc::downgrade(self), resolve.clone());
+        state.lacks_address = false;
+        let shared = Arc::downgrade(self);
         let resolving = smol::unblock(move || {
-            let addresses = resolve();
+            let addresses = resolver.refresh();
             if let Some(shared) = shared.upgrade() {
                 let mut state = shared.state();
                 state.routes.configure(&addresses);
@@ -716,7 +736,7 @@ impl Shared {
         state.session.on_time(now);
         state.routes.switch_silent(now);
         self.follow_routes(&mut state);
-        self.resolve_if_silent(&mut state, now);
+        self.resolve_if_due(&mut state, now);
         self.flush(&mut state, now);
     }
 
@@ -733,6 +753,7 @@ impl Shared {
             waiting,
             datagram,
             pack,
+            lacks_address,
             ..
         } = state;
         let full = endpoint.all_full();
@@ -748,10 +769,13 @@ impl Shared {
                 refusals.note(to, datagram, peer.socket.get_ref().send(datagram));
             }
         });
+        let mut without_address = Vec::new();
         let mut send = |to: ReplicaId, datagram: &[u8]| {
             if let Some(peer) = &peers[to.index()] {
                 routes.sent(to, now);
                 endpoint.send(now, peer.address, datagram, &mut wire);
+            } else {
+                without_address.push(to);
             }
         };
         // The replica for which the pack waits.
@@ -784,6 +808,11 @@ impl Shared {
             if error.kind() == io::ErrorKind::ConnectionRefused {
                 session.on_refused(replica);
             }
+        }
+        for replica in without_address {
+            // The session treats it as a replica whose port is closed.
+            session.on_refused(replica);
+            *lacks_address = true;
         }
         while let Some(failed) = session.poll_failed() {
             if let Some(answer) = waiting.remove(&failed.token) {

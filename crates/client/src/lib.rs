@@ -24,10 +24,10 @@ pub mod unbatched;
 
 pub use admin_socket::{AdminReply, AdminSocket};
 pub use client::{Client, ConnectError, Options, Reader};
+pub use electrode_config::Resolver;
 pub use electrode_wire::ClientKey;
 pub use encryption::{EncryptionError, GroupKey};
 pub use error::RequestError;
 pub use membership::{Membership, MembershipError};
-pub use routes::Resolver;
 pub use session::Session;
 pub use state_reader::StateReader;

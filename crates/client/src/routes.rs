@@ -3,9 +3,7 @@
 //! The configured address comes first: it may be the only one that this host can reach. The group's
 //! member list is the fallback, for a configuration that is out of date.
 
-use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use electrode_vr::{Epoch, MAX_REPLICAS, ReplicaId, Time};
 
@@ -15,17 +13,6 @@ const TIMEOUT: u64 = 150_000_000;
 
 /// How often it doubles at most.
 const DOUBLINGS: u32 = 5;
-
-/// Resolves the configuration's names again. It may block. A replica whose name doesn't resolve keeps
-/// its address.
-#[derive(Clone)]
-pub struct Resolver(pub Arc<dyn Fn() -> Vec<SocketAddr> + Send + Sync>);
-
-impl fmt::Debug for Resolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Resolver")
-    }
-}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Route {

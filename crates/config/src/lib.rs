@@ -12,7 +12,7 @@
 //! was removed. A line `encrypt` has replicas and clients encrypt their messages. The lines `cluster`, `shard`
 //! and `shards` describe a [`Cluster`].
 //!
-//! Parsing uses neither the network nor a resolver; only [`Config::resolve`] does.
+//! Parsing uses neither the network nor a resolver; only [`Config::resolve`] and [`Resolver`] do.
 
 #![forbid(unsafe_code)]
 
@@ -20,6 +20,7 @@ mod cluster;
 mod endpoint;
 mod parse;
 mod resolve;
+mod resolver;
 pub mod text;
 
 use std::fmt;
@@ -33,6 +34,7 @@ pub use cluster::{
 pub use endpoint::Endpoint;
 pub use parse::{ConfigError, Place};
 pub use resolve::ResolveError;
+pub use resolver::Resolver;
 
 /// The longest configuration file, in bytes; far more than the largest group needs.
 pub const MAX_FILE_BYTES: usize = 64 << 10;

@@ -53,6 +53,19 @@ pub enum ResolveError {
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 const NOWHERE_V6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0);
 
+/// The addresses of an endpoint, or the resolver's error. `none` fits both families.
+fn look_up(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, String> {
+    if endpoint.is_none() {
+        return Ok(vec![NOWHERE, NOWHERE_V6]);
+    }
+    let found = (endpoint.host.as_str(), endpoint.port).to_socket_addrs();
+    let found: Vec<SocketAddr> = found.map_err(|error| error.to_string())?.collect();
+    if found.is_empty() {
+        return Err("no address".to_owned());
+    }
+    Ok(found)
+}
+
 impl Config {
     /// The address of each replica; an unspecified one with port 0 where there is none. All are of one family: IPv4 if every replica has such an
     /// address, else IPv6. This asks the system's resolver, so it may block.
@@ -60,27 +73,27 @@ impl Config {
     /// # Errors
     /// [`ResolveError`], which names the line.
     pub fn resolve(&self) -> Result<Vec<SocketAddr>, ResolveError> {
+        let (addresses, unknown) = self.resolve_each()?;
+        unknown.into_iter().next().map_or(Ok(addresses), Err)
+    }
+
+    /// As [`Config::resolve_known`], also if no name resolves.
+    pub(crate) fn resolve_each(
+        &self,
+    ) -> Result<(Vec<SocketAddr>, Vec<ResolveError>), ResolveError> {
         let mut candidates: Vec<Vec<SocketAddr>> = Vec::new();
+        let mut unknown = Vec::new();
         for (index, endpoint) in self.replicas.iter().enumerate() {
-            if endpoint.is_none() {
-                candidates.push(vec![NOWHERE, NOWHERE_V6]);
-                continue;
-            }
-            let found = (endpoint.host.as_str(), endpoint.port).to_socket_addrs();
-            let found = found.map_err(|error| error.to_string()).and_then(|found| {
-                let found: Vec<SocketAddr> = found.collect();
-                if found.is_empty() {
-                    Err("no address".to_owned())
-                } else {
-                    Ok(found)
-                }
+            let found = look_up(endpoint).unwrap_or_else(|error| {
+                unknown.push(ResolveError::Unknown {
+                    file: self.file.clone(),
+                    line: self.lines[index],
+                    endpoint: endpoint.to_string(),
+                    error,
+                });
+                vec![NOWHERE, NOWHERE_V6]
             });
-            candidates.push(found.map_err(|error| ResolveError::Unknown {
-                file: self.file.clone(),
-                line: self.lines[index],
-                endpoint: endpoint.to_string(),
-                error,
-            })?);
+            candidates.push(found);
         }
         self.demote_loopback(&mut candidates);
         let mut addresses = self.choose(&candidates)?;
@@ -101,7 +114,7 @@ impl Config {
                 });
             }
         }
-        Ok(addresses)
+        Ok((addresses, unknown))
     }
 
     /// As [`Config::resolve`], but a replica whose name doesn't resolve gets no address, as if it were
@@ -110,22 +123,11 @@ impl Config {
     /// # Errors
     /// No name resolves, or there is another [`ResolveError`].
     pub fn resolve_known(&self) -> Result<(Vec<SocketAddr>, Vec<ResolveError>), ResolveError> {
-        let (mut known, mut unknown) = (self.clone(), Vec::new());
-        loop {
-            match known.resolve() {
-                Err(error @ ResolveError::Unknown { .. }) => {
-                    // A `shard` line has several replicas.
-                    let is_it = |it: &Endpoint| matches!(&error, ResolveError::Unknown { endpoint, .. } if *endpoint == it.to_string());
-                    let index = known.replicas.iter().position(is_it);
-                    known.replicas[index.expect("a replica's line")] = Endpoint::none();
-                    unknown.push(error);
-                    if known.replicas.iter().all(Endpoint::is_none) {
-                        return Err(unknown.swap_remove(0));
-                    }
-                }
-                resolved => return resolved.map(|addresses| (addresses, unknown)),
-            }
+        let (addresses, mut unknown) = self.resolve_each()?;
+        if !unknown.is_empty() && addresses.iter().all(|address| address.port() == 0) {
+            return Err(unknown.swap_remove(0));
         }
+        Ok((addresses, unknown))
     }
 
     /// Whether some replica is given by a name, whose address may change.
@@ -141,10 +143,9 @@ impl Config {
     pub fn resolve_again(&self, before: &[SocketAddr]) -> Vec<SocketAddr> {
         let ipv6 = before.iter().any(SocketAddr::is_ipv6);
         let each = self.replicas.iter().zip(before).map(|(endpoint, before)| {
-            let host = (endpoint.host.as_str(), endpoint.port);
-            let found = (!endpoint.is_none()).then(|| host.to_socket_addrs().ok());
-            let mut found = found.flatten().into_iter().flatten();
-            found.find(|it| it.is_ipv6() == ipv6).unwrap_or(*before)
+            let mut found = look_up(endpoint).into_iter().flatten();
+            let fits = |address: &SocketAddr| address.port() != 0 && address.is_ipv6() == ipv6;
+            found.find(fits).unwrap_or(*before)
         });
         each.collect()
     }

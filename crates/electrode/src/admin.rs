@@ -16,7 +16,7 @@ use electrode_vr::{Epoch, ReplicaId};
 use electrode_wire::Key;
 
 use crate::builder::read_keys;
-use crate::status::known_addresses;
+use crate::status::resolver;
 use crate::{Answer, Config};
 
 pub use backup::Backup;
@@ -42,7 +42,7 @@ impl Admin {
     /// For a group without a key. This sends nothing yet.
     ///
     /// # Errors
-    /// No name can be resolved.
+    /// The addresses can't be those of one group. A name that doesn't resolve is a replica that is down.
     pub fn connect(config: &Config) -> Result<Admin, AdminError> {
         Admin::with_key(config, Key::UNKEYED)
     }
@@ -50,7 +50,7 @@ impl Admin {
     /// For a group whose replicas have this [`Builder::group_key_file`](crate::Builder::group_key_file).
     ///
     /// # Errors
-    /// No name can be resolved, or the file has no key.
+    /// The addresses can't be those of one group, or the file has no key.
     pub fn connect_with_key_file(
         config: &Config,
         file: impl AsRef<Path>,
@@ -61,7 +61,7 @@ impl Admin {
     pub(crate) fn with_key(config: &Config, key: Key) -> Result<Admin, AdminError> {
         Ok(Admin {
             cluster: config.cluster.clone(),
-            addresses: known_addresses(config)?,
+            addresses: resolver(config)?.addresses(),
             key: GroupKey {
                 key,
                 encrypts: config.encrypt,

@@ -17,7 +17,7 @@ impl Client {
     /// As [`crate::Client::connect`].
     ///
     /// # Errors
-    /// A name can't be resolved, or the system provides no sockets.
+    /// As [`crate::Client::connect`].
     pub fn connect(config: &Config) -> Result<Client, ConnectError> {
         crate::Client::connect(config).map(Client)
     }

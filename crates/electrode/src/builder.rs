@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use electrode_config::Config;
 use electrode_replica::{
-    Accelerate, Hook, Log, OnRole, Options, Process, RedisPort, Reload, type_name,
+    Accelerate, AddressSearch, Attempt, Hook, Log, OnRole, Options, Process, RedisPort, Reload,
+    type_name,
 };
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
@@ -300,6 +301,9 @@ impl<S: StateMachine> Builder<S> {
     /// Starts the replica on a thread of its own, and returns once it has its address and its
     /// directory. The program has to handle signals itself.
     ///
+    /// If the replica has to wait for a name of the configuration, this returns at once. A later
+    /// problem is then the result of [`Running::join`].
+    ///
     /// # Errors
     /// A problem that keeps the replica from starting.
     pub fn spawn(mut self) -> Result<Running, RunError>
@@ -312,7 +316,7 @@ impl<S: StateMachine> Builder<S> {
         Running::start(options, machine, local_state)
     }
 
-    /// The group, with the result of [`replica_addresses`], for a caller that needs that earlier.
+    /// The group, with the result of an [`AddressSearch`], for a caller that needs that earlier.
     #[doc(hidden)]
     pub fn resolved_group(mut self, config: Config, addresses: Vec<SocketAddr>) -> Self {
         self.group = Some(Group::Resolved(config, addresses));
@@ -361,13 +365,23 @@ impl<S: StateMachine> Builder<S> {
         let state_dir = self
             .state_dir
             .unwrap_or_else(|| format!("electrode-{index}.state").into());
-        let addresses = match resolved {
-            Some(addresses) => addresses,
-            None => replica_addresses(&config, index, &state_dir, keys.own)?,
+        let search = AddressSearch {
+            config: config.clone(),
+            own: ReplicaId(index),
+            state_dir: state_dir.clone(),
+            key: electrode_client::GroupKey {
+                key: keys.own,
+                encrypts: config.encrypt,
+            },
         };
+        let attempt = resolved.map_or_else(|| search.attempt(), |found| Ok(Attempt::Found(found)));
+        match attempt {
+            Ok(Attempt::Found(addresses)) => self.options = self.options.at(&config, addresses),
+            Ok(Attempt::Missing(_)) => self.options.search = Some(search),
+            Err(electrode_replica::RunError::Resolve(error)) => return Err(error.into()),
+            Err(error) => return Err(ReplicaError::from(error).into()),
+        }
         let options = Options {
-            resolver: crate::client::resolver(&config, &addresses),
-            replicas: addresses,
             index: ReplicaId(index),
             state_dir,
             keys,
@@ -500,36 +514,6 @@ fn warn_of_type_name<S>() -> String {
         "application name not set: using the type's name. Call `.name({name:?})`, so that the type can be renamed"
     );
     name
-}
-
-/// The replicas' addresses, with the one that replica `index` binds. A member of a group needs only its
-/// own: the name of a machine that is gone must not keep it from starting.
-#[doc(hidden)]
-pub fn replica_addresses(
-    config: &Config,
-    index: u8,
-    state_dir: &Path,
-    key: Key,
-) -> Result<Vec<SocketAddr>, RunError> {
-    let (mut addresses, unknown) = config.resolve_known()?;
-    let has_own = addresses[usize::from(index)].port() != 0;
-    for error in unknown {
-        if !has_own || !electrode_replica::inspect::has_member_list(state_dir) {
-            return Err(error.into());
-        }
-        tracing::warn!("{error}; using the address in the member list");
-    }
-    if has_own {
-        let own = ReplicaId(index);
-        let host = &config.replicas[own.index()].host;
-        let key = electrode_client::GroupKey {
-            key,
-            encrypts: config.encrypt,
-        };
-        let chosen = electrode_replica::choose_address(host, own, &addresses, state_dir, key);
-        addresses[own.index()] = chosen.map_err(crate::ReplicaError::from)?;
-    }
-    Ok(addresses)
 }
 
 pub(crate) fn read_keys(file: &Path) -> Result<Keys, KeyError> {

@@ -1,15 +1,15 @@
 //! The client for async programs.
 
 use std::future::Future;
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use electrode_client::encryption::encrypting;
-use electrode_client::{ClientKey, Options, Resolver};
+use electrode_client::{ClientKey, Options};
 use electrode_config::Config;
 
+use crate::status::resolver;
 use crate::store::routing::Cluster;
 use crate::{ConnectError, KeyError, OpNumber, RequestError};
 
@@ -28,10 +28,11 @@ pub struct Client {
 
 impl Client {
     /// Connects to the group. This sends nothing yet, and no replica has to be up. It may block on
-    /// the system's resolver if the configuration has names instead of addresses.
+    /// the system's resolver if the configuration has names instead of addresses. A name that doesn't
+    /// resolve is a replica that is down, and is tried again.
     ///
     /// # Errors
-    /// A name can't be resolved, the system provides no sockets, or the configuration says `encrypt`.
+    /// The addresses can't be those of one group, the system provides no sockets, or the configuration says `encrypt`.
     pub fn connect(config: &Config) -> Result<Client, ConnectError> {
         Client::with_key(config, None)
     }
@@ -64,7 +65,7 @@ impl Client {
         };
         let options = Options {
             key,
-            ..options(config)?
+            ..Options::following(resolver(config)?)
         };
         let deadline = options.deadline;
         let inner = electrode_client::Client::connect(options)?;
@@ -165,25 +166,5 @@ pub fn read_group_key(file: impl AsRef<Path>) -> Result<ClientKey, KeyError> {
     ClientKey::of_group(keys.own).ok_or_else(|| KeyError::Content {
         path: file.as_ref().to_owned(),
         why: "expected a random key, not zeros".into(),
-    })
-}
-
-fn options(config: &Config) -> Result<Options, ConnectError> {
-    let addresses = config.resolve()?;
-    Ok(Options {
-        resolver: resolver(config, &addresses),
-        ..Options::new(addresses)
-    })
-}
-
-/// Resolves the configuration again, if it has names. `addresses` is what they resolve to now.
-pub(crate) fn resolver(config: &Config, addresses: &[SocketAddr]) -> Option<Resolver> {
-    let (config, last) = (config.clone(), Mutex::new(addresses.to_vec()));
-    config.has_names().then(|| {
-        Resolver(Arc::new(move || {
-            let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
-            *last = config.resolve_again(&last);
-            last.clone()
-        }))
     })
 }

@@ -77,8 +77,6 @@ pub mod typed;
 
 pub use admin::{Admin, AdminError, Backup, Inspection, Member, Members, StoredState, inspect};
 pub use builder::Builder;
-#[doc(hidden)]
-pub use builder::replica_addresses;
 pub use client::{Client, read_group_key};
 pub use electrode_client::{ClientKey, ConnectError as SocketError, EncryptionError, RequestError};
 pub use electrode_config::{Cluster, Config, ConfigError, Endpoint, Place, ResolveError, Shard};

@@ -69,6 +69,13 @@ impl Running {
         let (started, starts) = mpsc::sync_channel(1);
         let name = format!("replica {}", options.index);
         let thread = thread::Builder::new().name(name).spawn(move || {
+            if options.search.is_some() {
+                // A name may take arbitrarily long, and the caller needs the handle to stop the replica.
+                let _ = started.send(());
+            }
+            let Some(options) = options.resolved()? else {
+                return Ok(());
+            };
             Process::new(options, machine)?.run_notifying(|| {
                 // Sending fails only if the caller no longer waits, and then it doesn't matter.
                 let _ = started.send(());

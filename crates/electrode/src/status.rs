@@ -1,9 +1,8 @@
 //! The status that replicas report.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use electrode_config::Config;
+use electrode_config::{Config, Resolver};
 use electrode_replica::query::{self, Answer};
 
 use crate::{ResolveError, StatusError};
@@ -16,17 +15,19 @@ use crate::{ResolveError, StatusError};
 /// for names.
 ///
 /// # Errors
-/// No name can be resolved, or the system provides no socket. A replica that doesn't reply causes no
+/// The addresses can't be those of one group, or the system provides no socket. A replica that doesn't reply causes no
 /// error: its entry has the reason.
 pub fn status(config: &Config, timeout: Duration) -> Result<Vec<Answer>, StatusError> {
-    Ok(query::ask_group(&known_addresses(config)?, timeout)?)
+    let resolver = resolver(config)?;
+    let answers = query::ask_group(&resolver.addresses(), timeout)?;
+    Ok(query::with_unresolved(answers, &resolver))
 }
 
-/// The addresses at which to ask a group. The name of a lost machine may no longer resolve.
-pub(crate) fn known_addresses(config: &Config) -> Result<Vec<SocketAddr>, ResolveError> {
-    let (addresses, unknown) = config.resolve_known()?;
-    for error in unknown {
-        tracing::warn!("{error}");
+/// Resolves the group's names. One that doesn't resolve is a replica that is down, and only a warning.
+pub(crate) fn resolver(config: &Config) -> Result<Resolver, ResolveError> {
+    let resolver = Resolver::new(config)?;
+    for failure in resolver.failures() {
+        tracing::warn!("{failure}");
     }
-    Ok(addresses)
+    Ok(resolver)
 }

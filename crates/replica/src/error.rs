@@ -26,6 +26,9 @@ pub enum RunError {
         /// How many there are.
         replicas: usize,
     },
+    /// The configuration's addresses can't be those of one group.
+    #[error(transparent)]
+    Resolve(#[from] electrode_config::ResolveError),
     /// The replica's own address can't be bound.
     #[error("can't bind {address}, the address of replica {index}: {source}{hint}", hint = bind_hint(source))]
     Bind {
@@ -150,6 +153,7 @@ impl RunError {
                 | RunError::NoGroupKey(_)
                 | RunError::Encryption(_)
                 | RunError::GroupSize(_)
+                | RunError::Resolve(_)
                 | RunError::NoSuchReplica { .. }
                 | RunError::Stopped(Stopped::Unfit(_) | Stopped::Removed { .. })
         )

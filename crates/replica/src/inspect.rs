@@ -88,13 +88,6 @@ pub fn inspect(state_dir: &Path) -> Result<Inspection, SavedError> {
     })
 }
 
-/// Whether the directory has a member list, so that its replica can start without the others'
-/// configured addresses.
-#[must_use]
-pub fn has_member_list(state_dir: &Path) -> bool {
-    member_list(state_dir).is_some()
-}
-
 pub(crate) fn member_list(state_dir: &Path) -> Option<std::sync::Arc<electrode_vr::Epoch>> {
     read_promise(Directory::new(state_dir)).ok()??.epoch
 }

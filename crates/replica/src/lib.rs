@@ -48,8 +48,7 @@ pub use interface::InterfaceError;
 pub use journal::DiskError;
 pub use log::Log;
 pub use options::{Accelerate, AccelerateError, Hook, Options, Reload};
-pub use own_address::choose_address;
-pub use process::{OPEN_PORT, Process, type_name};
+pub use process::{AddressSearch, Attempt, OPEN_PORT, Process, type_name};
 pub use progress::{OnProgress, Progress};
 pub use redis_port::{EventFlags, RedisPort};
 pub use role::{OnRole, Role, RoleChange};
@@ -76,5 +75,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// A broken invariant of the protocol core panics; the process should then end, which the protocol
 /// treats as a crash.
 pub fn run<S: StateMachine>(options: Options, machine: S) -> Result<(), RunError> {
-    Process::new(options, machine)?.run()
+    match options.resolved()? {
+        Some(options) => Process::new(options, machine)?.run(),
+        None => Ok(()),
+    }
 }

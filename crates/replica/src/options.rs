@@ -7,12 +7,14 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use electrode_client::Resolver;
+use electrode_config::{Config, Resolver};
 use electrode_dataplane::{Programs, Requests};
 use electrode_vr::{Durability, Limits, ReplicaId, Timing};
 use electrode_wire::{Key, Keys};
 
+use crate::error::RunError;
 use crate::log::Log;
+use crate::process::AddressSearch;
 use crate::progress::OnProgress;
 use crate::role::OnRole;
 use crate::stop::Stop;
@@ -26,6 +28,8 @@ pub struct Options {
     pub index: ReplicaId,
     /// Gives the addresses again while the group doesn't work, if they come from names.
     pub resolver: Option<Resolver>,
+    /// The search that has to end before the start, if `replicas` is still incomplete.
+    pub search: Option<AddressSearch>,
     /// The keys for message authentication between replicas.
     pub keys: Keys,
     /// The file that they are from. With [`Options::handle_signals`], SIGHUP has the replica read it
@@ -94,6 +98,27 @@ pub struct Options {
 }
 
 impl Options {
+    /// Waits for the names of [`Options::search`]. `None`: the replica was stopped first.
+    ///
+    /// # Errors
+    /// As [`AddressSearch::attempt`].
+    pub fn resolved(mut self) -> Result<Option<Options>, RunError> {
+        let Some(search) = self.search.take() else {
+            return Ok(Some(self));
+        };
+        let found = search.wait(self.stop.as_ref(), self.handle_signals)?;
+        Ok(found.map(|addresses| self.at(&search.config, addresses)))
+    }
+
+    /// The same options with these addresses, which the names of `config` have given.
+    #[must_use]
+    pub fn at(mut self, config: &Config, addresses: Vec<SocketAddr>) -> Options {
+        let resolver = || Resolver::starting_from(config, addresses.clone());
+        self.resolver = config.has_names().then(resolver);
+        self.replicas = addresses;
+        self
+    }
+
     /// Options with the defaults of the command: accelerated as far as possible, unkeyed, state in
     /// `state_dir`.
     #[must_use]
@@ -102,6 +127,7 @@ impl Options {
             replicas,
             index,
             resolver: None,
+            search: None,
             keys: Key::UNKEYED.into(),
             key_file: None,
             client_keys: None,

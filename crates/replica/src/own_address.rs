@@ -26,7 +26,7 @@ pub(crate) const REPLY: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// The name gives only loopback, and nothing shows by which address the other machines reach this one.
-pub fn choose_address(
+pub(crate) fn choose_address(
     host: &str,
     own: ReplicaId,
     configured: &[SocketAddr],
@@ -143,7 +143,7 @@ fn is_loopback(address: &SocketAddr) -> bool {
     address.ip().is_loopback()
 }
 
-fn listed_at(epoch: &Epoch, replica: ReplicaId) -> Option<SocketAddr> {
+pub(crate) fn listed_at(epoch: &Epoch, replica: ReplicaId) -> Option<SocketAddr> {
     epoch.current_member(replica)?.address.parse().ok()
 }
 

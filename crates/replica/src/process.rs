@@ -6,8 +6,10 @@
 
 mod access;
 mod coming;
+mod first_addresses;
 mod leaving;
 mod moving;
+mod names;
 mod opening;
 mod pauses;
 mod polling;
@@ -62,6 +64,7 @@ use access::read_client_keys;
 use coming::Coming;
 use leaving::{Leaving, Verdict};
 use moving::Moving;
+pub use names::{AddressSearch, Attempt};
 use polling::{POLL, Polling};
 use resolving::Resolving;
 
@@ -154,6 +157,9 @@ impl<'m> Process<'m> {
         let (promises, kept) = state.promise(identity)?;
         let start = opening::start(&options, kept.promise, &state, &mut entropy)?;
         let (epoch, configured) = opening::epoch(&mut options, kept.epoch)?;
+        if let Some(resolver) = options.resolver.as_ref().filter(|_| epoch.number == 0) {
+            first_addresses::write(&options.state_dir, resolver.config(), &configured);
+        }
         let members = Members::of(&epoch, index);
         let (address, replicas) = (options.replicas[index.index()], members.count());
         let identity = journal::Identity {

@@ -9,6 +9,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use electrode_client::Resolver;
 use electrode_client::datagrams::Datagrams;
 use electrode_vr::{GroupId, Nonce};
 use electrode_wire::{Envelope, Key, Packet, decode, encode};
@@ -44,6 +45,9 @@ impl Answer {
     }
 }
 
+/// The reason why a replica without an address has no report.
+pub(crate) const UNRESOLVED: &str = "its name doesn't resolve";
+
 /// Questions to each replica within the patience: the first may get lost.
 const ROUNDS: u32 = 2;
 
@@ -56,8 +60,13 @@ pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answe
     let listed = (0..)
         .zip(addresses)
         .filter(|(_, address)| address.port() != 0);
+    let has_replicas = !addresses.is_empty();
     let (indexes, addresses): (Vec<usize>, Vec<SocketAddr>) = listed.unzip();
     let Some(first) = addresses.first() else {
+        if has_replicas {
+            // No name resolves. Callers repeat their requests, and rely on a silent group for the pause.
+            std::thread::sleep(patience);
+        }
         return Ok(Vec::new());
     };
     let mut socket = Datagrams::towards(*first)?;
@@ -105,6 +114,23 @@ pub fn ask_group(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec
             .unwrap_or(*listed);
     }
     ask_at(members, patience)
+}
+
+/// Completes the result of [`ask_group`]. While no replica reports the members, each one whose name
+/// doesn't resolve is added as a replica that is down.
+#[must_use]
+pub fn with_unresolved(mut answers: Vec<Answer>, resolver: &Resolver) -> Vec<Answer> {
+    if answers.iter().any(|answer| answer.report.is_ok()) {
+        return answers;
+    }
+    for index in resolver.unresolved() {
+        if answers.iter().all(|answer| answer.index != index) {
+            let name = resolver.config().replicas[index].to_string();
+            answers.push(Answer::new(index, &name, Err(UNRESOLVED.to_owned())));
+        }
+    }
+    answers.sort_by_key(|answer| answer.index);
+    answers
 }
 
 /// Asks all members of the group that this report tells of, one that was removed aside.

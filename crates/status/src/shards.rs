@@ -75,7 +75,7 @@ fn ask_now(shards: &[ShardReport], wait: Duration) -> Replies {
         let names = shard.addresses.split_whitespace().enumerate();
         let answers = names.map(|(place, name)| {
             let report = (resolved.get(name)).and_then(|at| reports.get(&at.to_string()));
-            let unknown = || Err("its name doesn't resolve".to_owned());
+            let unknown = || Err(query::UNRESOLVED.to_owned());
             Answer::new(place, name, report.cloned().unwrap_or_else(unknown))
         });
         let mut answers: Vec<Answer> = answers.collect();

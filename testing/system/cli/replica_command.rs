@@ -92,18 +92,6 @@ fn lines_for_the_journal_have_a_priority_and_no_time() {
 }
 
 #[test]
-fn a_name_that_is_not_known_yet_is_worth_another_start() {
-    let folder = Folder::new();
-    // No resolver knows names below `invalid` (RFC 6761).
-    let config = "f 0\nreplica electrode.invalid:7077\n";
-    fs::write(folder.0.config(), config).unwrap();
-    let output = folder.replica(0).stderr(Stdio::piped()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("config.txt:2: can't resolve"), "{said}");
-    assert_eq!(output.status.code(), Some(1), "units start it again");
-}
-
-#[test]
 fn a_replica_that_another_start_would_not_help_exits_with_2() {
     let folder = Folder::new();
     let state = folder.0.state_dir(0);

@@ -90,6 +90,7 @@ const GATE: &[&str] = &[
     "cli/system::chaos::",
     "cli/system::compat::",
     "cli/system::demo::exclusive::the_demo_measures_five",
+    "cli/system::group::absent_names::",
     "cli/system::group::backup::",
     "cli/system::group::bad_links::",
     "cli/system::group::clocks::",

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use electrode_config::{ResolveError, Resolver};
 use electrode_replica::query::{Answer, ask_group};
 
 use super::finding::{Finding, Verdict};
 use super::production;
 use crate::admin_request::Group;
 use crate::cluster::covered;
-use crate::member::known_addresses;
 
 const SUBJECT: &str = "native port";
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -22,8 +22,10 @@ pub(super) fn examine(group: &Group<'_>) -> Vec<Finding> {
 fn examine_shards(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
     let (shards, mut findings) = (covered(&group.load()?), Vec::<Finding>::new());
     for (name, config) in &shards {
-        let answers = ask_group(&known_addresses(config)?, TIMEOUT)?;
+        let resolver = Resolver::new(config)?;
+        let answers = ask_group(&resolver.addresses(), TIMEOUT)?;
         let found = [
+            resolver.failures().iter().map(unresolved_name).collect(),
             vec![native_port(&answers)],
             production::examine(&answers, (group, config), shards.len()),
         ]
@@ -44,6 +46,10 @@ fn examine_shards(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
         }
     }
     Ok(findings)
+}
+
+fn unresolved_name(failure: &ResolveError) -> Finding {
+    Finding::note("names", failure.to_string()).remedy("start that replica, or correct its name")
 }
 
 fn native_port(answers: &[Answer]) -> Finding {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Verdict;
 use super::table::aligned;
 use crate::cluster::listing::{Listing, idle_remedy, latest};
-use crate::environment::{ask_group, concurrently};
+use crate::environment::concurrently;
 
 /// A group's state.
 pub(super) struct Group {
@@ -105,8 +105,7 @@ pub(super) fn ask(listing: &Listing, own: &[Answer], timeout: Duration) -> Vec<G
     let config = with_unlisted(listing, own);
     let ask = |shard: u16| {
         let other = config.of_shard(shard).expect("it is listed");
-        let addresses = crate::member::known_addresses(&other).map_err(anyhow::Error::from);
-        addresses.and_then(|it| Ok(ask_group(&it, timeout)?))
+        super::ask_configured(&other, timeout)
     };
     let Some(cluster) = &config.cluster else {
         return Vec::new();

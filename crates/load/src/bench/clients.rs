@@ -158,6 +158,10 @@ impl Clients {
         let client = &mut clients[index];
         client.session.transmit(now, |transmit| {
             let to = transmit.to.index();
+            // A replica without an address is down.
+            if plan.replicas[to].port() == 0 {
+                return;
+            }
             let asker = Asker::of(&transmit.question);
             client.names.note(asker, index, by_asker);
             let encode = |datagram: &mut Vec<u8>| transmit.encode(plan.key.as_ref(), datagram);

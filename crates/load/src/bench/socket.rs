@@ -57,7 +57,7 @@ pub(super) struct Sender {
 
 /// Opens a socket for these replicas. `slot` is the length of the longest reply.
 pub(super) fn open(replicas: &[SocketAddr], slot: usize) -> io::Result<(Receiver, Sender)> {
-    let local: SocketAddr = match replicas.first() {
+    let local: SocketAddr = match replicas.iter().find(|address| address.port() != 0) {
         Some(SocketAddr::V6(_)) => (Ipv6Addr::UNSPECIFIED, 0).into(),
         _ => (Ipv4Addr::UNSPECIFIED, 0).into(),
     };

@@ -34,10 +34,10 @@ impl Resolving {
             return ended.join().ok();
         }
         if self.running.is_none() && now >= self.due {
-            let Resolver(resolve) = self.resolver.clone()?;
+            let resolver = self.resolver.clone()?;
             self.due = now.plus(EVERY);
             let thread = thread::Builder::new().name("resolving".into());
-            self.running = thread.spawn(move || resolve()).ok();
+            self.running = thread.spawn(move || resolver.refresh()).ok();
         }
         None
     }

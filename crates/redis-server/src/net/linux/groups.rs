@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use electrode_client::{Client, Options, RequestError};
-use electrode_config::{Config, of_local_shard};
+use electrode_config::{Config, Resolver, of_local_shard};
 use electrode_store::cluster::Shard;
 use electrode_wire::ClientKey;
 use rustix::event::{EventfdFlags, eventfd};
@@ -107,10 +107,10 @@ impl Shared {
         let config = Config::of_addresses(&request.call.addresses);
         let config =
             config.map_err(|_| "the primary's configuration has no `shard` line for it")?;
-        let (addresses, _) = config.resolve_known().map_err(|it| it.to_string())?;
+        let resolver = Resolver::new(&config).map_err(|error| error.to_string())?;
         let options = Options {
             key: request.key.clone(),
-            ..Options::new(addresses)
+            ..Options::following(resolver)
         };
         let client = Client::connect(options).map_err(|it| it.to_string())?;
         let session = Arc::new((client, request.key_id()));
