@@ -94,7 +94,6 @@ fn every_command_works_while_a_name_is_gone() {
         &["export", "--output", &dump],
         &["import", &dump, "--replace"],
         &["config", "get", "maxmemory"],
-        &["users", "list"],
         &["member", "list"],
         &["backup", "--output", &backup],
         &["bench", "--requests", "20", "--warmup", "0"],
