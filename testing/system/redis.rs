@@ -5,6 +5,7 @@ mod aof;
 mod archive;
 mod cache;
 mod cluster;
+mod credentials;
 mod debian;
 mod disks;
 mod failover;

@@ -18,7 +18,8 @@ use crate::cluster::catalog;
 use crate::cluster::listing::Listing;
 use crate::environment::{Client, Instant, sleep};
 use crate::output::conclude;
-use crate::replica::key::{credentials, group_keys};
+use crate::replica::credentials;
+use crate::replica::key::group_keys;
 
 /// The pause before a request is repeated that came too early.
 const RETRY: Duration = Duration::from_millis(100);
@@ -79,7 +80,10 @@ impl Group<'_> {
     }
 
     pub(crate) fn key(&self) -> Result<Option<ClientKey>> {
-        let keys = group_keys(self.group_key_file.as_deref(), credentials().as_deref())?;
+        let keys = group_keys(
+            self.group_key_file.as_deref(),
+            credentials::directory().as_deref(),
+        )?;
         match ClientKey::of_group(keys.own) {
             None => client_key(self.key_file.clone()),
             key => Ok(key),

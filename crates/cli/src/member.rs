@@ -26,7 +26,8 @@ use crate::cluster::listing::Listing;
 use crate::cluster::{all_covered, shares_machines};
 use crate::environment::{Client, Instant, Membership, ask, ask_group, sleep};
 use crate::output::conclude;
-use crate::replica::key::{credentials, group_keys};
+use crate::replica::credentials;
+use crate::replica::key::group_keys;
 use groups::Groups;
 
 /// How long the replicas have to say who the members are.
@@ -108,7 +109,7 @@ pub(crate) fn config_and_keys(
 ) -> anyhow::Result<(Config, Keys)> {
     let config = Config::load(config_path(config))?;
 
-    let keys = group_keys(group_key_file, credentials().as_deref())?;
+    let keys = group_keys(group_key_file, credentials::directory().as_deref())?;
     if config.encrypt && keys.own == Key::UNKEYED {
         bail!("the configuration says `encrypt`: give the group's key with --group-key-file");
     }

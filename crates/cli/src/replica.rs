@@ -4,6 +4,7 @@
 mod allocator;
 mod app;
 pub(crate) mod cluster;
+pub(crate) mod credentials;
 pub(crate) mod directories;
 mod flags;
 pub(crate) mod io_threads;
@@ -461,7 +462,7 @@ impl Checked {
             }
             _ => {}
         }
-        let credentials = key::credentials();
+        let credentials = credentials::directory();
         let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
         let search = electrode_replica::AddressSearch {
             config: config.clone(),
@@ -481,11 +482,14 @@ impl Checked {
             replicas[usize::from(index)],
         )?;
         Ok(Some(Checked {
-            // A credential that says `none` has no key to read.
-            key_file: key::key_file(arguments.group_key_file.clone())
-                .filter(|_| keys.own != Key::UNKEYED),
-            client_keys: key::file_or_credential(&arguments.client_keys, key::CLIENTS),
-
+            key_file: credentials::named_or_secret(
+                &arguments.group_key_file,
+                credentials::GROUP_KEY,
+            ),
+            client_keys: credentials::named_or_secret(
+                &arguments.client_keys,
+                credentials::CLIENT_KEYS,
+            ),
             watchdog: watchdog(arguments.watchdog_seconds)?,
             timeout_factor: timeout_factor(arguments.timeout_factor)?,
             replicas,

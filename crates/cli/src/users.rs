@@ -92,7 +92,9 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
             }
         }
         ["load", file] => {
-            let users = read_users(Path::new(file))?;
+            let users = read_users(Path::new(file))?.with_context(|| {
+                format!("{file} has only `none`, which sets no users. {OPEN_LINE} admits everyone")
+            })?;
             group.run(&[b"acl", b"load", users.text().as_bytes()])?;
         }
         _ => bail!("expected list, set NAME RULES, delete NAME or load FILE"),
@@ -100,23 +102,30 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
     Ok(String::new())
 }
 
-/// The users of an ACL file. Many tools empty a file before they write it, so one without users is an error.
-pub(crate) fn read_users(file: &Path) -> Result<acl::Users> {
+/// The line of a users file that needs no password, for error messages.
+const OPEN_LINE: &str = "`user default on nopass ~* &* +@all`";
+
+/// The users of an ACL file, or `None` if it has the word `none`. Many tools empty a file before they write it, so one
+/// without users is an error.
+pub(crate) fn read_users(file: &Path) -> Result<Option<acl::Users>> {
     read_users_again(file, None)
 }
 
 /// The same for a file that had this digest when it was last read. It may stay without users, since that changes none.
-pub(crate) fn read_users_again(file: &Path, last_digest: Option<&str>) -> Result<acl::Users> {
+pub(crate) fn read_users_again(
+    file: &Path,
+    last_digest: Option<&str>,
+) -> Result<Option<acl::Users>> {
     let place = || format!("the users file {}", file.display());
     let text = text::read(file, Comments::Separate).with_context(place)?;
     if text.trim().eq_ignore_ascii_case("none") {
-        return Ok(acl::Users::default());
+        return Ok(None);
     }
     let users = acl::Users::parse(&text).with_context(place)?;
     ensure!(
         !text.trim().is_empty() || last_digest == Some(&users.digest().to_string()),
-        "{} has no user: add a line `user NAME RULES`. `user default off` admits nobody, and `none` everyone",
+        "{} has no user: add a line `user NAME RULES`. `user default off` admits nobody, and {OPEN_LINE} everyone",
         place()
     );
-    Ok(users)
+    Ok(Some(users))
 }

@@ -78,6 +78,12 @@ impl Default for Users {
 }
 
 impl Users {
+    /// No user at all, so that no login succeeds.
+    #[must_use]
+    pub fn nobody() -> Users {
+        Users(BTreeMap::new())
+    }
+
     /// Parses a file. If it doesn't mention the user `default`, each connection has to name its
     /// user before anything else.
     ///

@@ -8,9 +8,11 @@
 //! first quota_mib 64
 //! first maxmemory_policy noeviction
 //! last maxmemory 134217728
+//! last credentials group-key,resp-tls
 //! promises 3
 //! ```
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -26,6 +28,9 @@ use electrode_store::Policy;
 use electrode_store::settings::COMPARED;
 
 const FILE: &str = "flags";
+
+/// The name of the `last` line with [`Flags::credentials`].
+const CREDENTIALS: &str = "credentials";
 
 /// How long a replica that ends waits for the file.
 const LAST_WRITE: Duration = Duration::from_secs(2);
@@ -57,6 +62,8 @@ impl Quota {
 pub(super) struct Flags {
     pub(super) first: Quota,
     pub(super) last: Given,
+    /// The names of the credentials that were in use.
+    pub(super) credentials: BTreeSet<String>,
     /// How many promises the replica had made when the file was written.
     promises: Option<u64>,
 }
@@ -113,9 +120,11 @@ impl Flags {
             mib: mib.map(|mib| mib.parse()).transpose().ok()?,
             policy: first.get(COMPARED[1])?.parse().ok()?,
         };
+        let names = last.remove(CREDENTIALS).unwrap_or_default();
         Some(Flags {
             first,
             last,
+            credentials: names.split_terminator(',').map(Into::into).collect(),
             promises,
         })
     }
@@ -127,6 +136,10 @@ impl Flags {
         }
         for (name, value) in &self.last {
             let _ = writeln!(text, "last {name} {value}");
+        }
+        if !self.credentials.is_empty() {
+            let names = Vec::from_iter(self.credentials.iter().cloned()).join(",");
+            let _ = writeln!(text, "last {CREDENTIALS} {names}");
         }
         if let Some(count) = self.promises {
             let _ = writeln!(text, "promises {count}");
@@ -165,15 +178,19 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn start(state_dir: PathBuf, first: Quota) -> Result<Writer> {
+    pub(super) fn start(
+        state_dir: PathBuf,
+        first: Quota,
+        credentials: BTreeSet<String>,
+    ) -> Result<Writer> {
         let ((queue, queued), (alive, ended)) = (mpsc::channel(), mpsc::channel());
         let work = move || {
             let _alive = alive;
-            let write = |last: &Given| {
-                let (last, promises) = (last.clone(), promises(&state_dir));
+            let write = |last: &Given, promises| {
                 let flags = Flags {
                     first,
-                    last,
+                    last: last.clone(),
+                    credentials: credentials.clone(),
                     promises,
                 };
                 if let Err(error) = flags.write(&state_dir) {
@@ -186,9 +203,12 @@ impl Writer {
                 flags
             };
             let (mut flags, mut last) = (Flags::read(&state_dir).ok().flatten(), None);
+            if let Some(old) = flags.take_if(|flags| flags.credentials != credentials) {
+                flags = Some(write(&old.last, old.promises));
+            }
             loop {
                 match queued.recv_timeout(CHECK_PERIOD) {
-                    Ok(given) => flags = Some(write(last.insert(given))),
+                    Ok(given) => flags = Some(write(last.insert(given), promises(&state_dir))),
                     Err(error) => {
                         flags.iter().for_each(|flags| flags.restore(&state_dir));
                         if error == RecvTimeoutError::Disconnected {
@@ -199,7 +219,7 @@ impl Writer {
             }
             // A replica that stops may make another promise.
             if let Some(last) = last.filter(|last| !last.contains_key(STORED)) {
-                write(&last);
+                write(&last, promises(&state_dir));
             }
         };
         without_signals(|| thread::Builder::new().name(FILE.into()).spawn(work))??;
@@ -240,6 +260,7 @@ mod tests {
             let flags = Flags {
                 first,
                 last,
+                credentials: mib.iter().flat_map(|_| ["a".into(), "b".into()]).collect(),
                 promises: mib.map(u64::from),
             };
             flags.write(directory.path()).unwrap();

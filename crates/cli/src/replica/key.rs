@@ -1,46 +1,13 @@
 //! The group's keys, from the named file or from the service manager's credentials.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
-use electrode_config::text::{self, Comments};
 use electrode_replica::key_files::read_group_keys;
 use electrode_wire::{Key, Keys};
 
-/// The credential's name in `$CREDENTIALS_DIRECTORY`.
-const CREDENTIAL: &str = "group-key";
-
-/// The directory of the files that systemd passes to the service.
-pub(crate) fn credentials() -> Option<PathBuf> {
-    std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from)
-}
-
-/// A file that systemd passes to the service.
-pub(super) fn credential(name: &str) -> Option<PathBuf> {
-    Some(credentials()?.join(name)).filter(|file| file.exists())
-}
-
-/// The file that the keys are from, if there is one.
-pub(super) fn key_file(named: Option<PathBuf>) -> Option<PathBuf> {
-    named.or_else(|| credential(CREDENTIAL))
-}
-
-/// The credential with the keys of clients.
-pub(super) const CLIENTS: &str = "client-keys";
-
-/// Whether a credential only says `none`: the unit asks for it, but the machine has no such file. An
-/// empty file is a mistake.
-fn is_none(credential: &Path) -> bool {
-    let text = text::read(credential, Comments::Separate);
-    text.is_ok_and(|text| text.trim().eq_ignore_ascii_case("none"))
-}
-
-/// The file that a flag names, or else a credential that doesn't say `none`.
-pub(super) fn file_or_credential(named: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
-    let of_unit = || credential(name).filter(|file| !is_none(file));
-    named.clone().or_else(of_unit)
-}
+use super::credentials::{self, GROUP_KEY};
 
 /// The keys from the file `named`, else from the credentials, else none.
 pub(crate) fn group_keys(named: Option<&Path>, credentials: Option<&Path>) -> anyhow::Result<Keys> {
@@ -67,9 +34,7 @@ fn read_keys(named: Option<&Path>, credentials: Option<&Path>) -> anyhow::Result
         }
         return Ok(keys);
     }
-    let credential = credentials.map(|folder| folder.join(CREDENTIAL));
-    // A credential that can't be examined is an error, not a group without a key.
-    match credential.filter(|file| file.try_exists().unwrap_or(true) && !is_none(file)) {
+    match credentials::secret_in(credentials, GROUP_KEY) {
         Some(file) => {
             read_group_keys(&file).with_context(|| format!("the credential {}", file.display()))
         }
@@ -90,7 +55,7 @@ mod tests {
         let credentials = Some(folder.path());
         assert_eq!(group_keys(None, None).unwrap(), Key::UNKEYED.into());
         assert_eq!(group_keys(None, credentials).unwrap(), Key::UNKEYED.into());
-        let credential = folder.path().join(CREDENTIAL);
+        let credential = folder.path().join(GROUP_KEY);
         fs::write(&credential, "none\n").unwrap();
         assert_eq!(group_keys(None, credentials).unwrap(), Key::UNKEYED.into());
         fs::write(&credential, DIGITS).unwrap();
@@ -107,7 +72,7 @@ mod tests {
     #[test]
     fn a_credential_that_is_no_key_is_an_error_that_names_it() {
         let folder = tempfile::tempdir().unwrap();
-        let credential = folder.path().join(CREDENTIAL);
+        let credential = folder.path().join(GROUP_KEY);
         for content in ["", "nonesuch", "00000000000000000000000000000000"] {
             fs::write(&credential, content).unwrap();
             let error = group_keys(None, Some(folder.path())).unwrap_err();

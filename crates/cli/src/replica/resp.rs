@@ -28,8 +28,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::Replica;
 use super::app::App;
+use super::credentials::{self, CLIENT_KEYS, TLS, USERS, named_or_secret};
 use super::flags::{Flags, Quota, Writer};
-use super::key::{CLIENTS, credential, file_or_credential};
 use super::reload::Reloads;
 use super::reserve::Reserve;
 use super::resources::{Needs, Resources};
@@ -48,6 +48,8 @@ pub(super) struct ServerOptions {
     state_dir: PathBuf,
     /// The quota that applies until the state has settings.
     pub(super) first: Quota,
+    /// The names of the credentials in use.
+    credentials: BTreeSet<String>,
     /// With a line `shards`, the most for which the ports suffice.
     most_shards: Option<u16>,
     /// At shard 0, what further shards need.
@@ -66,7 +68,7 @@ struct OwnFiles {
 impl Files for OwnFiles {
     fn read_users(&self) -> Result<Option<Users>, String> {
         let users = self.users.as_deref().map(read_users).transpose();
-        users.map_err(|error| format!("{error:#}"))
+        Ok(users.map_err(|error| format!("{error:#}"))?.flatten())
     }
 
     fn read_shards(&self) -> Option<u16> {
@@ -87,7 +89,7 @@ impl Files for OwnFiles {
 
 /// A backup's Redis server is a client of the primary like others: it needs a key that may do everything.
 fn check_key(arguments: &Replica) -> anyhow::Result<()> {
-    let Some(file) = file_or_credential(&arguments.client_keys, CLIENTS) else {
+    let Some(file) = named_or_secret(&arguments.client_keys, CLIENT_KEYS) else {
         return Ok(());
     };
     let name = file.display();
@@ -100,7 +102,7 @@ fn check_key(arguments: &Replica) -> anyhow::Result<()> {
 
 /// The certificate, if connections are to be encrypted.
 fn tls(arguments: &Replica) -> anyhow::Result<Option<Tls>> {
-    let Some(file) = file_or_credential(&arguments.resp_tls, "resp-tls") else {
+    let Some(file) = named_or_secret(&arguments.resp_tls, TLS) else {
         if arguments.resp_tls_clients.is_some() {
             bail!("--resp-tls-clients is given, but no --resp-tls");
         }
@@ -137,6 +139,8 @@ impl ServerOptions {
         let recorded = Flags::read(&state_dir)?;
         (recorded.iter()).try_for_each(|flags| flags.check(quota, &state_dir))?;
         let first = recorded.as_ref().map_or(quota, |flags| flags.first);
+        let before = recorded.as_ref().map(|flags| flags.credentials.clone());
+        let credentials = credentials::in_use(arguments, &before.unwrap_or_default())?;
         let defaults = Settings::default();
         let settings = Settings {
             given: settings::given(quota.bytes(), quota.policy, arguments.other_flags()),
@@ -157,23 +161,35 @@ impl ServerOptions {
             settings,
             state_dir,
             first,
+            credentials,
             most_shards: None,
             needs: None,
         };
         if options.addresses.is_some() {
             options.users_file =
-                (arguments.resp_users.clone()).or_else(|| credential("resp-users"));
-            if let Some(file) = &options.users_file {
-                let last =
-                    (options.settings.settled.as_ref()).and_then(|last| last.get(USERS_FILE));
-                let users = read_users_again(file, last.map(String::as_str))?;
-                (options.settings.given).insert(USERS_FILE.into(), users.digest().to_string());
-                options.settings.users = users;
-            }
+                (arguments.resp_users.clone()).or_else(|| credentials::file(USERS));
+            options.read_users()?;
             check_key(arguments)?;
             options.tls = tls(arguments)?;
         }
         Ok(Some(options))
+    }
+
+    /// Takes the users that apply until the group's are known. A file that is gone requests no change of those.
+    fn read_users(&mut self) -> anyhow::Result<()> {
+        let settings = &mut self.settings;
+        let last = (settings.settled.as_ref()).and_then(|last| last.get(USERS_FILE));
+        let read = |file: &PathBuf| read_users_again(file, last.map(String::as_str));
+        if let Some(users) = self.users_file.as_ref().map(read).transpose()?.flatten() {
+            (settings.given).insert(USERS_FILE.into(), users.digest().to_string());
+            settings.users = users;
+        } else if last.is_some_and(|digest| *digest != Users::default().digest().to_string()) {
+            tracing::warn!(
+                "this replica had a users file, and has none now: only the users that the group has stored can log in"
+            );
+            settings.users = Users::nobody();
+        }
+        Ok(())
     }
 
     /// The same for a group of this cluster, if the configuration file has one. Its clients need the roles.
@@ -218,7 +234,7 @@ impl ServerOptions {
         let files = OwnFiles {
             shards: self.settings.config_file.clone().zip(self.most_shards),
             users: self.users_file,
-            flags: Writer::start(self.state_dir, self.first)?,
+            flags: Writer::start(self.state_dir, self.first, self.credentials)?,
         };
         self.settings.given.extend(
             files

@@ -9,7 +9,7 @@ use electrode_redis_machine::settings::password_rule;
 use electrode_redis_server::Addresses;
 
 use super::Replica;
-use super::key::file_or_credential;
+use super::credentials::{SENTINEL_PASSWORD, named_or_secret};
 
 /// The longest password, in bytes.
 const PASSWORD_BYTES: usize = 512;
@@ -83,7 +83,7 @@ pub(super) fn check_family(
 /// The users of the Sentinel port.
 pub(super) fn users(arguments: &Replica) -> anyhow::Result<Users> {
     let named = &arguments.resp_sentinel_password_file;
-    let file = file_or_credential(named, "resp-sentinel-password");
+    let file = named_or_secret(named, SENTINEL_PASSWORD);
     let Some(file) = file.filter(|_| arguments.resp_sentinel.is_some()) else {
         return Ok(Users::default());
     };
