@@ -412,6 +412,13 @@ impl Connection {
         self.replies.begin_command();
         let (command, place, handling) = match handling {
             Ok(handling) => handling,
+            Err(_) if found == Ok(Found::Command) && is_http(words[0]) => {
+                self.say(&Answer::Error(
+                    "ERR this port takes Redis's protocol, not HTTP; the status page is at the address of --http",
+                ));
+                self.closes = true;
+                return false;
+            }
             Err(error) => {
                 self.closes = found.is_err();
                 if let (Ok(Found::Command), Some(command)) =
@@ -689,6 +696,13 @@ impl Connection {
             hub.announce_all();
         }
     }
+}
+
+/// Whether a line starts as one of an HTTP request. Any web page can make a browser send such a request to a port on
+/// loopback, and the lines of its body would be inline commands.
+fn is_http(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"post")
+        || (word.get(..5)).is_some_and(|start| start.eq_ignore_ascii_case(b"host:"))
 }
 
 /// The words of Redis, which repeats the beginning of what it doesn't know.

@@ -24,5 +24,6 @@ mod roles;
 mod scripts;
 #[cfg(feature = "lua")]
 mod scripts_against_redis;
+mod strangers;
 mod timings;
 mod tracking_against_valkey;
