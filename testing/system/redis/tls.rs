@@ -250,6 +250,22 @@ fn a_chain_may_have_any_order_and_no_revoked_client_connects() {
     let list = certificates.revoke("middle", "authority", true);
     fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
     assert!(!connects("leaf"));
+
+    // OpenSSL spells a name as a UTF8String, and other tools as a PrintableString.
+    certificates.sh(
+        r"openssl x509 -in authority > trusted
+        printf '[req]\ndistinguished_name=name\nstring_mask=nombstr\n[name]\n' > printable.conf
+        openssl req -config printable.conf -x509 -key authority.key -subj /CN=authority | cat - authority.key > printable",
+    );
+    assert!(connects("kept"));
+    let list = certificates.revoke("kept", "printable", true);
+    fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
+    assert!(!connects("kept"));
+
+    let list = certificates.revoke("foreign", "other", true);
+    fs::write(&trusted, fs::read_to_string(&trusted).unwrap() + &list).unwrap();
+    assert!(!connects("kept"));
+    group.wait_logged(0, "the revocation list of \"other\" matches no authority");
 }
 
 #[test]

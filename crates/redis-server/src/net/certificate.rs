@@ -1,12 +1,18 @@
 //! The fields of X.509 certificates and revocation lists that rustls doesn't report. Nothing here checks a signature.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 /// DER's tags: for a certificate's version, a number, a sequence, and a time whose year has two digits.
 const VERSION: u8 = 0xa0;
 const INTEGER: u8 = 0x02;
 const SEQUENCE: u8 = 0x30;
 const UTC_TIME: u8 = 0x17;
+
+/// The tags of the strings that have one, two and four bytes for each character. All others are UTF-8.
+const TELETEX_STRING: u8 = 0x14;
+const BMP_STRING: u8 = 0x1e;
+const UNIVERSAL_STRING: u8 = 0x1c;
 
 /// Takes the next element of DER, and returns its tag and content.
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
@@ -29,14 +35,60 @@ fn signed(mut bytes: &[u8]) -> Option<&[u8]> {
     Some(take(&mut take(&mut bytes)?.1)?.1)
 }
 
+/// A distinguished name, as RFC 5280 compares it: whatever the type of its strings, their case and their spaces. Each
+/// part is a set of identifiers with their texts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Name(Vec<BTreeSet<(Vec<u8>, String)>>);
+
+impl Name {
+    fn parse(mut bytes: &[u8]) -> Option<Name> {
+        let mut parts = Vec::new();
+        while !bytes.is_empty() {
+            let mut attributes = take(&mut bytes)?.1;
+            let mut part = BTreeSet::new();
+            while !attributes.is_empty() {
+                let mut attribute = take(&mut attributes)?.1;
+                let identifier = take(&mut attribute)?.1.to_vec();
+                let text = text(take(&mut attribute)?).to_lowercase();
+                part.insert((
+                    identifier,
+                    Vec::from_iter(text.split_whitespace()).join(" "),
+                ));
+            }
+            parts.push(part);
+        }
+        Some(Name(parts))
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let texts = Vec::from_iter(self.0.iter().flatten().map(|(_, text)| text.as_str()));
+        write!(f, "{:?}", texts.join(", "))
+    }
+}
+
+fn text((tag, content): (u8, &[u8])) -> String {
+    let width = match tag {
+        TELETEX_STRING => 1,
+        BMP_STRING => 2,
+        UNIVERSAL_STRING => 4,
+        _ => return String::from_utf8_lossy(content).into_owned(),
+    };
+    let code = |bytes: &[u8]| (bytes.iter()).fold(0, |code, byte| code << 8 | u32::from(*byte));
+    (content.chunks(width).map(code))
+        .map(|code| char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER))
+        .collect()
+}
+
 pub(super) struct Certificate<'a> {
     /// Version 1 has no extensions.
     pub(super) is_version_1: bool,
     serial: &'a [u8],
-    pub(super) issuer: &'a [u8],
+    pub(super) issuer: Name,
     /// `notAfter`, in seconds since 1970.
     pub(super) expiry: u64,
-    pub(super) subject: &'a [u8],
+    pub(super) subject: Name,
 }
 
 impl Certificate<'_> {
@@ -58,9 +110,9 @@ impl Certificate<'_> {
         Some(Certificate {
             is_version_1,
             serial,
-            issuer,
+            issuer: Name::parse(issuer)?,
             expiry: expiry?,
-            subject: next()?,
+            subject: Name::parse(next()?)?,
         })
     }
 }
@@ -69,7 +121,7 @@ impl Certificate<'_> {
 /// need no signature. rustls would refuse a list of version 1, and read only the first list of each issuer.
 #[derive(Debug, Default)]
 pub(super) struct Revoked {
-    listed: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    listed: BTreeSet<(Name, Vec<u8>)>,
     /// The trusted certificates that have signed themselves. One that a root has signed may have the root's own number.
     pub(super) roots: Vec<Vec<u8>>,
     /// Whether no authority is left.
@@ -77,27 +129,28 @@ pub(super) struct Revoked {
 }
 
 impl Revoked {
-    /// `None`: the list is damaged.
-    pub(super) fn add(&mut self, list: &[u8]) -> Option<()> {
+    /// Returns the list's issuer, or `None` if the list is damaged.
+    pub(super) fn add(&mut self, list: &[u8]) -> Option<Name> {
         let mut signed = signed(list)?;
         if signed.first() == Some(&INTEGER) {
             take(&mut signed)?;
         }
-        let (_algorithm, issuer) = (take(&mut signed)?, take(&mut signed)?.1);
+        let _algorithm = take(&mut signed)?;
+        let issuer = Name::parse(take(&mut signed)?.1)?;
         // Two times come before the entries, and extensions after them.
         while !signed.is_empty() {
             let (tag, mut entries) = take(&mut signed)?;
             while tag == SEQUENCE && !entries.is_empty() {
                 let serial = take(&mut take(&mut entries)?.1)?.1;
-                self.listed.insert((issuer.to_vec(), serial.to_vec()));
+                self.listed.insert((issuer.clone(), serial.to_vec()));
             }
         }
-        Some(())
+        Some(issuer)
     }
 
     pub(super) fn has(&self, certificate: &[u8]) -> bool {
         let is_listed =
-            |it: Certificate<'_>| self.listed.contains(&(it.issuer.into(), it.serial.into()));
+            |own: Certificate<'_>| self.listed.contains(&(own.issuer, own.serial.into()));
         let is_exempt = self.listed.is_empty() || self.roots.iter().any(|it| it == certificate);
         self.has_all || !is_exempt && Certificate::parse(certificate).is_none_or(is_listed)
     }
@@ -128,6 +181,27 @@ mod tests {
 
     fn element(tag: u8, content: &[u8]) -> Vec<u8> {
         [&[tag, 0x81, u8::try_from(content.len()).unwrap()], content].concat()
+    }
+
+    #[test]
+    fn a_name_is_the_same_in_each_type_of_string() {
+        let name = |tag, text: &[u8]| {
+            let attribute = [element(6, &[85, 4, 3]), element(tag, text)].concat();
+            Name::parse(&element(0x31, &element(SEQUENCE, &attribute))).unwrap()
+        };
+        let usual = name(0x0c, "Caf\u{e9} A".as_bytes());
+        for (tag, text) in [
+            (0x0c, " CAF\u{c9}  a ".as_bytes()),
+            (TELETEX_STRING, b"Caf\xe9 A"),
+            (BMP_STRING, b"\0C\0a\0f\0\xe9\0 \0A"),
+            (
+                UNIVERSAL_STRING,
+                b"\0\0\0C\0\0\0a\0\0\0f\0\0\0\xe9\0\0\0 \0\0\0A",
+            ),
+        ] {
+            assert_eq!(name(tag, text), usual);
+        }
+        assert_ne!(name(0x13, b"Cafe A"), usual);
     }
 
     #[test]

@@ -131,15 +131,29 @@ pub(super) struct Authorities {
 impl Authorities {
     pub(super) fn read(file: &Path) -> Result<Authorities, TlsError> {
         let (pem, mut revoked) = (Pem::read(file)?, Revoked::default());
+        let mut issuers = Vec::new();
         for list in pem.all::<CertificateRevocationListDer<'static>>()? {
             let added = revoked.add(&list);
-            added.ok_or_else(|| pem.refused("a revocation list is damaged: copy it again"))?;
+            issuers.push(
+                added.ok_or_else(|| pem.refused("a revocation list is damaged: copy it again"))?,
+            );
         }
         // DER's tags for a number and an identifier.
         if pem.text.contains('\x02') && pem.text.contains('\x06') {
             return Err(pem.refused("it has binary data. Convert a revocation list by `openssl crl -inform DER`, and append that text"));
         }
         let (mut certificates, mut roots) = (pem.certificates()?, RootCertStore::empty());
+        for issuer in issuers {
+            // The issuer of an authority may revoke it without being in the file.
+            let mut known = certificates
+                .iter()
+                .filter_map(|bytes| Certificate::parse(bytes));
+            if !known.any(|known| known.subject == issuer || known.issuer == issuer) {
+                return Err(pem.refused(format!(
+                    "the revocation list of {issuer} matches no authority: add that authority's certificate, or remove the list"
+                )));
+            }
+        }
         let is_root = |it: &&CertificateDer<'_>| has_issued(it, it);
         revoked.roots = certificates
             .iter()
