@@ -5,6 +5,7 @@
 
 pub mod catalog;
 pub mod disks;
+mod edits;
 mod lease;
 pub mod ports;
 mod report;

@@ -27,3 +27,4 @@ mod scripts_against_redis;
 mod strangers;
 mod timings;
 mod tracking_against_valkey;
+mod users_file;

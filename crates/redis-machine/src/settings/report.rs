@@ -6,12 +6,13 @@
 //! Replicas may have different users files. So the users become state when all have reported the same.
 
 use electrode_store::batch::Commands;
+use electrode_store::level::SAFE_DEFAULTS;
 use electrode_store::settings::{KEY, USERS};
 use electrode_vr::MAX_REPLICAS;
 
 use super::ports::parsed;
 use super::request::{Reply, State, array, last_given};
-use super::{RESIZED, SHARDS, SHARDS_EDITED, USERS_FILE, find, previous, users};
+use super::{RESIZED, SHARDS, SHARDS_EDITED, USERS_FILE, edits, find, previous, users};
 use crate::acl::Users;
 
 /// The field with the indexes of the voters, separated by spaces.
@@ -77,9 +78,9 @@ impl Report<'_> {
         voters.join(" ")
     }
 
-    /// Whether a state with settings lacks something of it.
+    /// Whether a state with settings lacks something of it that every primary of this level stores.
     #[must_use]
-    pub fn is_news_to(&self, store: &electrode_store::Kv) -> bool {
+    pub fn is_news_to(&self, store: &electrode_store::Kv, level: u32) -> bool {
         let has_port = |voter: &u8| {
             store
                 .setting(&file_of(voter))
@@ -90,7 +91,12 @@ impl Report<'_> {
             store.setting(&file_of(self.replica)) == Some(&self.file())
                 && store.setting(VOTERS) == Some(&self.voters())
         };
-        !self.changed.is_empty() || (store.setting(USERS).is_none() && is_wanted && !is_known())
+        !self.changed.is_empty()
+            || (store.setting(USERS).is_none() && is_wanted && !is_known())
+            || (level >= SAFE_DEFAULTS
+                && self
+                    .users
+                    .is_some_and(|users| edits::are_wanted(store, users)))
     }
 
     /// The command that carries it. Its answer lists the names of the settings that it has changed.
@@ -138,6 +144,9 @@ fn apply(state: &mut State<'_>, file: &str, changed: &[[&str; 2]]) -> Result<Vec
     let own = (file != NO_PORT).then(|| Users::parse(file));
     let own = own.transpose().map_err(|_| malformed())?;
     let value_of = |name: &str| Some(changed.iter().find(|[other, _]| *other == name)?[1]);
+    if let Some(own) = &own {
+        edits::record(state, own);
+    }
     let mut applied = Vec::new();
     for [name, value] in changed {
         if state.get(&last_given(name)).as_deref() == Some(value) {

@@ -6,9 +6,9 @@ use electrode_store::answer::Answer;
 use electrode_store::settings::{KEY, USERS};
 use electrode_store::users::{LINES, REMOVED, removal};
 
-use super::USERS_FILE;
 use super::report::Reports;
 use super::request::{Reply, State, array, last_given, ok};
+use super::{USERS_FILE, edits};
 use crate::acl::{DEFAULT_USER, User, Users, digest_of};
 
 /// The field with the digests of the users that commands have loaded since a replica last gave its file,
@@ -103,7 +103,7 @@ pub(super) fn base(state: &mut State<'_>) -> Result<Option<Users>, String> {
 /// Replaces all users by those of a replica's file.
 pub(super) fn replace(state: &mut State<'_>, users: &Users) {
     install(state, users);
-    note_given(state, &users.digest().to_string());
+    note_given(state, users);
 }
 
 /// Takes a replica's changed file, unless a command has loaded the same already. Returns whether it did.
@@ -115,9 +115,9 @@ pub(super) fn take_changed(state: &mut State<'_>, users: &Users, previous: Optio
     let loaded = state.get(LOADED).unwrap_or_default();
     let is_new = loaded.split(' ').all(|known| known != digest);
     if is_new {
-        install(state, users);
+        edits::apply(state, users);
     }
-    note_given(state, &digest);
+    note_given(state, users);
     is_new
 }
 
@@ -133,7 +133,7 @@ fn take_changed_in_cluster(state: &mut State<'_>, users: &Users, previous: Optio
         if earlier.split(' ').any(|known| known == digest) && previous != Some(&last) {
             return false;
         }
-        install(state, users);
+        edits::apply(state, users);
     }
     let (later, older) = loaded.split_at(place.unwrap_or(0));
     let earlier = older
@@ -144,6 +144,7 @@ fn take_changed_in_cluster(state: &mut State<'_>, users: &Users, previous: Optio
     state.set(EARLIER, &earlier.take(LOADS).collect::<Vec<_>>().join(" "));
     state.set(LOADED, &later.join(" "));
     state.set(&last_given(USERS_FILE), &digest);
+    edits::record(state, users);
     place.is_none()
 }
 
@@ -154,8 +155,9 @@ pub(super) fn doubt_logins(state: &mut State<'_>) {
     state.set(DOUBTED, &number);
 }
 
-fn note_given(state: &mut State<'_>, digest: &str) {
-    state.set(&last_given(USERS_FILE), digest);
+fn note_given(state: &mut State<'_>, users: &Users) {
+    state.set(&last_given(USERS_FILE), &users.digest().to_string());
+    edits::record(state, users);
     state.strings(&[b"hdel", KEY, LOADED.as_bytes()]);
 }
 

@@ -126,7 +126,9 @@ impl Own {
         let events = context.service.hub.notify.clone();
         let has_events = store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS;
         if context.standing.level < level::SETTINGS
-            || !(report.is_news_to(&store) || has_events || is_first && context.standing.leads)
+            || !(report.is_news_to(&store, context.standing.level)
+                || has_events
+                || is_first && context.standing.leads)
         {
             // Whichever replica leads has to store the first settings.
             let is_done = context.standing.level < level::SETTINGS || !is_first;

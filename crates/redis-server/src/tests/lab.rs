@@ -1,7 +1,7 @@
 //! A server for unit tests: the store and the server are real, and a few lines stand in for the replica.
 
 use electrode_driver::Local;
-use electrode_store::batch::{Marks, marks_of};
+use electrode_store::batch::{Commands, Marks, marks_of};
 use electrode_store::{Kv, level};
 use electrode_vr::{
     ClientId, Conflicts, Context, CoreMachine as _, Epoch, GroupId, Leased, OpNumber, Reply,
@@ -12,6 +12,7 @@ use electrode_wire::{Envelope, Question};
 use crate::net::memory::{Sockets, Stream};
 use crate::{Machine, RedisServer, Settings, Workers};
 use electrode_redis_machine::acl::Users;
+use electrode_redis_machine::settings::shared::admin_ops;
 
 const MS: u64 = 1_000_000;
 
@@ -211,6 +212,13 @@ impl Lab {
         }
         self.sent = op.to_vec();
         Reply::Done(self.execute(op).into())
+    }
+
+    /// Executes another replica's admin request.
+    pub(crate) fn admin(&mut self, words: &[&str]) {
+        let mut commands = Commands::default();
+        commands.push(&Vec::from_iter(words.iter().map(|word| word.as_bytes())));
+        self.execute(&admin_ops(&commands, 1).concat());
     }
 
     /// Orders and executes an op, as if another replica had sent it.

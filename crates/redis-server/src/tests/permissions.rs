@@ -16,12 +16,7 @@ fn commands(words: &[&str]) -> Commands {
 
 /// Executes another replica's ACL command.
 pub(super) fn acl(lab: &mut Lab, words: &[&str]) {
-    let commands = commands(&[&["acl"], words].concat());
-    let unit = Unit {
-        commands: commands.list(),
-        ..Unit::default()
-    };
-    lab.execute(&unit.to_op(Marks::AT_PRIMARY | Marks::ADMIN, 1));
+    lab.admin(&[&["acl"], words].concat());
 }
 
 /// A backup, and a client of the user `web`.

@@ -86,7 +86,11 @@ fn report(from: u64, to: u64) -> String {
 enum Intent {
     Grant(Right),
     Revoke(Right),
-    NewFile(u64),
+    /// A replica reports the file with this number, or else a command loads it.
+    NewFile {
+        number: u64,
+        is_reported: bool,
+    },
     /// A replica reads a file that the cluster has had already.
     OldFile,
 }
@@ -114,6 +118,8 @@ struct Ledger {
     files: Vec<u64>,
     /// The file that it may have applied, and hasn't acknowledged.
     next_file: Option<u64>,
+    /// Whether a replica has reported the last file. Otherwise the next report isn't an edit of that file.
+    is_last_reported: bool,
     version: Option<Version>,
     pending: Vec<Pending>,
 }
@@ -150,7 +156,7 @@ impl Ledger {
                 && !self
                     .pending
                     .iter()
-                    .any(|other| matches!(other.intent, Intent::NewFile(_))) =>
+                    .any(|other| matches!(other.intent, Intent::NewFile { .. })) =>
             {
                 self.facts.retain(|right, fact| {
                     !fact.is_granted || matches!(right, Right::Library(_) | Right::Limit(_))
@@ -159,9 +165,13 @@ impl Ledger {
                     self.files.last().copied().unwrap_or(0),
                     *self.next_file.get_or_insert(number),
                 );
+                let is_reported = random.chance(500);
                 (
-                    Intent::NewFile(new),
-                    if random.chance(500) {
+                    Intent::NewFile {
+                        number: new,
+                        is_reported,
+                    },
+                    if is_reported {
                         report(last, new)
                     } else {
                         format!("acl|load|{}", file(new).text())
@@ -195,10 +205,16 @@ impl Ledger {
                 drop(self.facts.insert(right, fact(true)))
             }
             Intent::Revoke(right) => drop(self.facts.insert(right, fact(false))),
-            Intent::NewFile(number) => {
+            Intent::NewFile {
+                number,
+                is_reported,
+            } => {
+                let removes_last = self.is_last_reported || !is_reported;
+                self.is_last_reported = is_reported;
                 self.facts.extend(
                     self.files
                         .last()
+                        .filter(|_| removes_last)
                         .map(|last| (Right::User(*last), fact(false))),
                 );
                 self.facts.insert(Right::User(number), fact(true));
@@ -314,7 +330,7 @@ impl World {
         let kind = match pending.intent {
             Intent::Grant(_) => "granted",
             Intent::Revoke(_) => "revoked",
-            Intent::NewFile(_) => "new users file",
+            Intent::NewFile { .. } => "new users file",
             Intent::OldFile => "old users file",
         };
         self.note(kind, (pending.address, pending.intent));
