@@ -73,7 +73,11 @@ impl Periodic {
     }
 }
 
-pub(crate) fn ask(addresses: &[SocketAddr], timeout: Duration) -> io::Result<Vec<Answer>> {
+pub(crate) fn ask(
+    addresses: &[SocketAddr],
+    _: Option<&ClientKey>,
+    timeout: Duration,
+) -> io::Result<Vec<Answer>> {
     let listed = addresses.iter().enumerate().filter(|it| it.1.port() != 0);
     Ok(ask_at(
         listed.map(|(index, it)| (index, *it, true)),
@@ -81,8 +85,12 @@ pub(crate) fn ask(addresses: &[SocketAddr], timeout: Duration) -> io::Result<Vec
     ))
 }
 
-pub(crate) fn ask_group(addresses: &[SocketAddr], timeout: Duration) -> io::Result<Vec<Answer>> {
-    let answers = ask(addresses, timeout)?;
+pub(crate) fn ask_group(
+    addresses: &[SocketAddr],
+    key: Option<&ClientKey>,
+    timeout: Duration,
+) -> io::Result<Vec<Answer>> {
+    let answers = ask(addresses, key, timeout)?;
     let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
     let has_gaps = addresses.iter().any(|address| address.port() == 0);
     let newest = reports.max_by_key(|it| it.epoch);

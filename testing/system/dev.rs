@@ -38,6 +38,9 @@ impl Dev {
         }
         let output = File::create(directory.path().join("output")).unwrap();
         command.arg("dev").args(arguments);
+        if command.get_current_dir().is_none() {
+            command.current_dir(&directory);
+        }
         for flag in ["--resp-port", "--http-port"] {
             if !arguments.contains(&flag) {
                 command.args([flag, "0"]);
@@ -175,7 +178,7 @@ fn without_root(directory: &Path) -> Command {
     let copied = Command::new("cp").arg(ELECTRODE).arg(&binary).status();
     assert!(copied.unwrap().success());
     let mut command = Command::new(binary);
-    command.uid(65534).gid(65534).current_dir("/");
+    command.uid(65534).gid(65534);
     command
 }
 
@@ -314,6 +317,19 @@ fn nothing_is_left_after_any_signal() {
         let mut dev = Dev::spawn(without_core, &[]).ready();
         assert_eq!(dev.stop(by), code, "{by}");
     }
+}
+
+#[test]
+fn the_data_outlasts_ctrl_c_unless_it_is_temporary() {
+    let directory = tempfile::tempdir().unwrap();
+    for (arguments, count) in [(&[][..], 1), (&["--temporary"], 1), (&[], 2)] {
+        let mut command = Command::new(ELECTRODE);
+        command.current_dir(&directory);
+        let mut dev = Dev::spawn(command, arguments).ready();
+        assert_eq!(dev.redis().incr("runs", 1), Ok(count));
+        assert_eq!(dev.stop(Signal::SIGINT), Some(0));
+    }
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
 }
 
 #[test]

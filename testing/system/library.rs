@@ -8,3 +8,5 @@ mod program;
 mod store;
 mod stranger;
 mod user;
+
+pub(crate) use examples::path_of as example;

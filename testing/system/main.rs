@@ -5,6 +5,7 @@
 
 mod cli;
 mod compat;
+mod defaults;
 mod dev;
 mod group;
 mod library;

@@ -50,6 +50,7 @@ fn replica_in_a_process_of_its_own() {
         durability,
         limits,
         handle_signals: true,
+        insecure: true,
         timing: Timing::default().slower(word().parse().unwrap()),
         ..Options::new(replicas, index, state_dir)
     };

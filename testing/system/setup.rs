@@ -25,14 +25,13 @@ pub(crate) const HTTP_PORT: u16 = 19100;
 pub(crate) const USER: &str = "tester";
 pub(crate) const PASSWORD: &str = "the-testers-password";
 
-/// The manual's `$LIMIT`, and the least that a replica takes.
-const LIMIT_MIB: u64 = 4096;
+/// The least memory limit that a replica takes.
 const SMALL_LIMIT_MIB: u64 = 256;
 
 /// What a set-up consists of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// `--durability disk`.
+    /// A log on disk. Without it the replicas get `--durability memory`.
     Disk,
     /// The group key, and the line `encrypt`.
     Key,
@@ -62,6 +61,7 @@ thread_local! {
 pub(crate) fn has(part: Part) -> bool {
     let setup = Setup::current();
     let is_included = match part {
+        Part::Disk => true,
         Part::SmallLimit => matches!(setup, Setup::Full | Setup::FullVolatile),
         Part::Ballast => has(Part::SmallLimit),
         Part::Shards => setup == Setup::Shards,
@@ -133,6 +133,9 @@ pub(crate) fn apply(group: &mut TestGroup) {
         let launch = group.launch_mut(replica);
         launch.arguments.extend(flags(Some(ip), &launch.arguments));
         launch.environment.extend(environment(&directory));
+        if has(Part::Key) && has(Part::Users) {
+            launch.arguments.retain(|word| word != "--insecure");
+        }
     }
     // "Sizing" in production.md allows a third more.
     group.most_resident_mib = has(Part::SmallLimit).then_some(SMALL_LIMIT_MIB * 4 / 3);
@@ -169,11 +172,18 @@ pub(crate) fn is_given(arguments: &[String], flag: &str) -> bool {
 pub(crate) fn flags(host: Option<IpAddr>, given: &[String]) -> Vec<String> {
     let address = |port| host.map_or("127.0.0.1:0".to_owned(), |ip| format!("{ip}:{port}"));
     let is_small = has(Part::SmallLimit);
-    let mut flags = manual::flags(if is_small { SMALL_LIMIT_MIB } else { LIMIT_MIB });
+    let mut flags = manual::flags();
+    flags.extend(is_small.then(|| format!("--memory-limit-mib={SMALL_LIMIT_MIB}")));
+    if !has(Part::Disk) {
+        flags.push("--durability=memory".into());
+    } else if Setup::current() == Setup::Fast {
+        flags.push("--durability=adaptive".into());
+    }
     if is_small && Setup::current() == Setup::FullVolatile {
         flags.push("--maxmemory-policy=volatile-lru".into());
     }
     match Setup::current() {
+        Setup::Fast => flags.push("--read-leases".into()),
         Setup::OneThread => flags.push("--io-threads=1".into()),
         Setup::FourThreads => flags.push("--io-threads=4".into()),
         _ => {}
@@ -186,7 +196,7 @@ pub(crate) fn flags(host: Option<IpAddr>, given: &[String]) -> Vec<String> {
             has(Part::Roles).then(|| format!("--resp-sentinel={}", address(SENTINEL_PORT)))
         }
         "--resp-roles" => has(Part::Roles).then_some(flag),
-        "--durability" => has(Part::Disk).then_some(flag),
+        "--durability" => Some(flag),
         _ => {
             assert!(
                 !flag.contains("0.0.0.0"),

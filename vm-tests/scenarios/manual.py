@@ -103,7 +103,7 @@ def create_group(scenario: str) -> None:
         debian.update(json.loads(client.succeed("cat /run/packages/manual.json"))[scenario])
         for machine in machines:
             prepare_debian(machine)
-    client.succeed(printed("electrode keygen group-key"), timeout=120)
+    client.succeed(printed("electrode init"), timeout=120)
     install_secrets()
     for replica in replicas:
         deploy(replica, "printed")
@@ -194,7 +194,7 @@ def change_password_and_certificate() -> None:
     before = processes()
     client.succeed(
         "mkdir old new && cp resp-users old",
-        f"cd new && {printed('electrode keygen group-key')} && mv resp-users resp-tls.pem certificate.pem ..",
+        f"cd new && {printed('electrode init')} && mv resp-users resp-tls.pem certificate.pem ..",
         timeout=120,
     )
     install_secrets()

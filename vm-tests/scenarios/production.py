@@ -12,9 +12,8 @@ ADDRESSES = {"archive": 1, "replica0": 2, "replica1": 3, "replica2": 4}
 def commands(with_text: str) -> str:
     """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
-    text = block.replace("10.0.0.%s:51510\\n' 1 2 3", "192.168.1.%s:51510\\n' 2 3 4").replace("eth0", "eth1")
+    text = block.replace("10.0.0.1 10.0.0.2 10.0.0.3", "192.168.1.2 192.168.1.3 192.168.1.4").replace("eth0", "eth1")
     text = text.replace("ELECTRODE_OPTIONS=", "ELECTRODE_OPTIONS=--timeout-factor 10 ")
-    text = text.replace("10.0.0.1,IP:10.0.0.2,IP:10.0.0.3", "192.168.1.2,IP:192.168.1.3,IP:192.168.1.4")
     return f"bash -c {shlex.quote(text)} 2>&1"
 
 
@@ -50,16 +49,18 @@ with subtest("the group and its archive start"):
     for machine in machines:
         machine.wait_for_unit("multi-user.target")
         machine.succeed("cp /run/packages/electrode.deb electrode_0_amd64.deb")
-    archive.succeed(commands("electrode keygen group-key"), timeout=60)
-    archive.fail(commands("electrode keygen group-key"), timeout=60)
+    archive.succeed(commands("electrode init"), timeout=60)
+    secrets = archive.succeed("cat group-key resp-users resp-tls.pem")
+    archive.succeed(commands("electrode init"), timeout=60)
+    assert archive.succeed("cat group-key resp-users resp-tls.pem") == secrets
     for name in ("config.txt", "group-key", "resp-tls.pem"):
         copy(name)
-    # Without its users the port would be open.
-    replica0.fail(f"INDEX=0 LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
+    # Without its users nobody could log in.
+    replica0.fail(f"INDEX=0 {commands('ELECTRODE_INDEX')}", timeout=60)
     replica0.fail("systemctl is-enabled electrode")
     copy("resp-users")
     for index, replica in enumerate(replicas):
-        replica.succeed(f"INDEX={index} LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
+        replica.succeed(f"INDEX={index} {commands('ELECTRODE_INDEX')}", timeout=60)
     archive.succeed(commands("ELECTRODE_ARCHIVE_OPTIONS"), timeout=60)
     check_group()
 
@@ -67,7 +68,7 @@ with subtest("only the application's user may write, and it can't flush"):
     archive.succeed(as_app("replica0", "set first 1"))
     archive.fail(as_app("replica0", "flushall"))
     archive.fail(redis(master("replica0"), "get first", ""))
-    archive.fail("electrode client --timeout 3 get first")
+    archive.fail("grep replica config.txt > keyless.txt; electrode client --config keyless.txt --timeout 3 get first")
 
 with subtest("Sentinel names another primary when the first one's machine crashes"):
     (primary,) = [it for it in replicas if master("replica0") == f"192.168.1.{ADDRESSES[it.name]}"]
@@ -122,6 +123,6 @@ with subtest("an upgrade returns when the new process has caught up"):
 with subtest("a lost machine is replaced by a start and one command"):
     replica2.crash()
     archive.succeed("echo replica 192.168.1.1:51510 >> config.txt")
-    archive.succeed(f"INDEX=3 LIMIT=256 {commands('ELECTRODE_INDEX')}", timeout=60)
+    archive.succeed(f"INDEX=3 {commands('ELECTRODE_INDEX')}", timeout=60)
     replica0.succeed(f"NEW=192.168.1.1:51510 {commands('member replace')}", timeout=180)
     check_group()

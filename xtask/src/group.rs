@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use crate::tools::output_of;
 
 /// The flags that every replica should get.
-pub(crate) const FLAGS: &str = "--durability disk --accelerate none --timeout-factor 8";
+pub(crate) const FLAGS: &str = "--accelerate none --timeout-factor 8";
 
 /// Only a check that has already failed waits this long.
 const TIMEOUT_SECONDS: &str = "120";

@@ -249,7 +249,7 @@ struct Dev {
 impl Dev {
     fn start(binary: &Path, io_threads: Option<u8>) -> Result<Dev> {
         let mut command = Command::new(binary);
-        command.args(["dev", "--resp-port", "0", "--http-port", "0"]);
+        command.args(["dev", "--temporary", "--resp-port", "0", "--http-port", "0"]);
         if let Some(count) = io_threads {
             command.args(["--io-threads", &count.to_string()]);
             command.env("ELECTRODE_TEST_FORCE_IO_THREADS", "yes");

@@ -41,7 +41,7 @@ pub(crate) struct Test {
     #[argh(switch)]
     sandbox: bool,
 
-    /// run only the system tests that take a set-up, under this one: production, full, full-volatile, shards or trial
+    /// run only the system tests that take a set-up, under this one: production, fast, full, full-volatile, shards or trial
     #[argh(option)]
     setup: Option<Setup>,
 }
@@ -91,6 +91,7 @@ pub(crate) fn test(arguments: &Test) -> Result<()> {
             };
             with_checks(everything, tiers::needs_sandbox, "--all", &mut report)?;
             for setup in [
+                Setup::Fast,
                 Setup::Full,
                 Setup::FullVolatile,
                 Setup::Shards,

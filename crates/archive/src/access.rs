@@ -1,12 +1,14 @@
 //! The configuration and the keys of `electrode archive`. Both may change while it runs.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use anyhow::Result;
 use electrode_client::GroupKey;
 use electrode_config::{Config, Resolver};
 use electrode_replica::StatusReport;
-use electrode_wire::{Key, Keys};
+use electrode_replica::query::{Answer, ask_group};
+use electrode_wire::{ClientKey, Key, Keys};
 
 /// Reads the configuration and the keys from their files.
 pub type Load = Box<dyn Fn() -> Result<(Config, Keys)>>;
@@ -70,12 +72,28 @@ impl Access {
         self.addresses = Resolver::starting_from(&self.config, before).refresh();
     }
 
+    /// The status of the group at these addresses. During a rotation the replicas may accept only the second key.
+    pub(super) fn status(
+        &self,
+        addresses: &[SocketAddr],
+        timeout: Duration,
+    ) -> Result<Vec<Answer>> {
+        let ask = |key| ask_group(addresses, ClientKey::of_group(key).as_ref(), timeout);
+        let answers = ask(self.keys.own)?;
+        let needs_key =
+            |answer: &Answer| answer.report.as_ref().is_ok_and(|report| report.needs_key);
+        match self.keys.other {
+            Some(other) if answers.iter().any(needs_key) => Ok(ask(other)?),
+            _ => Ok(answers),
+        }
+    }
+
     /// The key that most of these replicas accept, and whether any does. A report is not
     /// authenticated, so it can switch encryption on, but not off.
     pub(super) fn key_for(&self, reports: &[&StatusReport]) -> (GroupKey, bool) {
         let accepting = |key: &Key| {
             let accepts = |it: &&&StatusReport| match *key == Key::UNKEYED {
-                true => it.keys.is_empty(),
+                true => it.keys.is_empty() && !it.needs_key,
                 false => it.keys.contains(&key.name()),
             };
             reports.iter().filter(accepts).count()

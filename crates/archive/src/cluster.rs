@@ -147,7 +147,7 @@ impl Worker {
     /// The group that answers as this shard.
     fn group(&self) -> Option<GroupId> {
         let config = self.files().0;
-        let answers = ask_group(&config.resolve_known().ok()?.0, LOOK).ok()?;
+        let answers = ask_group(&config.resolve_known().ok()?.0, None, LOOK).ok()?;
         let mut reports = answers.into_iter().filter_map(|it| it.report.ok());
         let expected = config.cluster.map(|it| (it.name, it.own));
         let found = reports.find(|it| {

@@ -52,7 +52,7 @@ impl Replicas {
         access: &Access,
         (expected, reader): (Option<GroupId>, Nonce),
     ) -> Result<Option<Replicas>> {
-        let answers = ask_group(addresses, Duration::from_millis(300))?;
+        let answers = access.status(addresses, Duration::from_millis(300))?;
         let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
         let normal: Vec<_> = reports.filter(|it| it.status == "normal").collect();
         let (key, is_key_known) = access.key_for(&normal);
@@ -92,7 +92,7 @@ impl Replicas {
 
     /// The op of the latest loss that a replica's status shows.
     pub(super) fn latest_loss(&self) -> Result<Option<OpNumber>> {
-        let answers = ask_group(&self.addresses(), Duration::from_millis(500))?;
+        let answers = ask_group(&self.addresses(), None, Duration::from_millis(500))?;
         let reports = answers
             .iter()
             .filter_map(|answer| answer.report.as_ref().ok());

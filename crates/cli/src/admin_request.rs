@@ -13,13 +13,12 @@ use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{self, Commands, Outcome, Results};
 use electrode_store::error_kind::{ErrorKind, without_generic_code};
 
-use crate::arguments::{USAGE, client_key, config_path};
+use crate::arguments::{USAGE, client_key};
 use crate::cluster::catalog;
 use crate::cluster::listing::Listing;
 use crate::environment::{Client, Instant, sleep};
 use crate::output::conclude;
-use crate::replica::credentials;
-use crate::replica::key::group_keys;
+use crate::replica::key::{group_keys, load_config};
 
 /// The pause before a request is repeated that came too early.
 const RETRY: Duration = Duration::from_millis(100);
@@ -76,14 +75,11 @@ impl From<RequestError> for Failure {
 
 impl Group<'_> {
     pub(crate) fn load(&self) -> Result<Config> {
-        Ok(Config::load(config_path(self.config.clone()))?)
+        load_config(self.config.clone(), self.group_key_file.as_deref())
     }
 
     pub(crate) fn key(&self) -> Result<Option<ClientKey>> {
-        let keys = group_keys(
-            self.group_key_file.as_deref(),
-            credentials::directory().as_deref(),
-        )?;
+        let keys = group_keys(&self.load()?)?;
         match ClientKey::of_group(keys.own) {
             None => client_key(self.key_file.clone()),
             key => Ok(key),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::Context;
 use argh::{EarlyExit, FromArgs};
 use electrode_client::ClientKey;
-use electrode_config::text::{self, Comments};
+use electrode_replica::key_files::read_client_key;
 
 use help::Help;
 
@@ -78,25 +78,17 @@ pub(crate) fn config_path(given: Option<PathBuf>) -> PathBuf {
         .unwrap_or_else(|| "config.txt".into())
 }
 
-/// The key of a client: from the given file, or from `$ELECTRODE_CLIENT_KEY_FILE`, or none.
+/// The file with a client's key: the given one, or `$ELECTRODE_CLIENT_KEY_FILE`, or none.
+pub(crate) fn client_key_file(given: Option<PathBuf>) -> Option<PathBuf> {
+    given.or_else(|| std::env::var_os("ELECTRODE_CLIENT_KEY_FILE").map(PathBuf::from))
+}
+
+/// The key in that file.
 pub(crate) fn client_key(given: Option<PathBuf>) -> anyhow::Result<Option<ClientKey>> {
-    let from_environment = || std::env::var_os("ELECTRODE_CLIENT_KEY_FILE").map(PathBuf::from);
-    let Some(file) = given.or_else(from_environment) else {
-        return Ok(None);
+    let read = |file: PathBuf| {
+        read_client_key(&file).with_context(|| format!("the key {}", file.display()))
     };
-    let name = file.display();
-    let text = text::read(&file, Comments::Separate).map_err(anyhow::Error::from);
-    let key = text.and_then(|text| Ok(ClientKey::parse(&text)?));
-    // An operator may use the group's key.
-    let of_group = || {
-        ClientKey::of_group(
-            electrode_replica::key_files::read_group_keys(&file)
-                .ok()?
-                .own,
-        )
-    };
-    let key = key.or_else(|error| of_group().ok_or(error));
-    Ok(Some(key.with_context(|| format!("the key {name}"))?))
+    client_key_file(given).map(read).transpose()
 }
 
 /// A duration on the command line: `5`, `0.5`, `5s`, `200ms`.

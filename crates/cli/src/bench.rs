@@ -39,7 +39,7 @@ pub(crate) struct Bench {
     config: Option<PathBuf>,
 
     /// file with this client's name and key, if the group requires one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
+    /// $ELECTRODE_CLIENT_KEY_FILE, then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
 

@@ -27,10 +27,12 @@ pub(crate) fn key_for(
     config: &Config,
     key_file: Option<&PathBuf>,
 ) -> anyhow::Result<Option<ClientKey>> {
-    match client_key(key_file.cloned())? {
-        None if config.encrypt => None.context(
-            "the configuration says `encrypt`: give a client's key or the group's with --client-key-file",
-        ),
-        key => Ok(key),
+    let key = client_key(key_file.cloned())?;
+    if key.is_some() || !config.encrypt {
+        return Ok(key);
     }
+    let beside = config.key_file.as_ref().context(
+        "the configuration says `encrypt`: copy the file group-key beside it, or give a key with --client-key-file",
+    )?;
+    Ok(Some(electrode::read_group_key(beside)?))
 }

@@ -43,9 +43,14 @@ const REPLICAS: usize = 3;
     error_code(2, "the options are wrong, or --accelerate is given without root")
 )]
 pub(crate) struct Dev {
-    /// keep the data in this directory, for the next run (default: a temporary directory)
+    /// keep the data in this directory, for the next run (default: ./electrode-dev; with --accelerate or --shards, a
+    /// directory of its own beside that)
     #[argh(option)]
     data_dir: Option<PathBuf>,
+
+    /// keep the data in a temporary directory, and delete it at the end
+    #[argh(switch)]
+    temporary: bool,
 
     /// run the replicas in network namespaces, on the fast path; needs root
     #[argh(switch)]
@@ -68,6 +73,16 @@ pub(crate) struct Dev {
     /// (default: 7080)
     #[argh(option, default = "7080")]
     http_port: u16,
+}
+
+impl Dev {
+    /// A group keeps its addresses and its shards, so each kind has a default of its own.
+    fn data_dir(&self) -> Option<PathBuf> {
+        let mut default = "electrode-dev".to_owned();
+        default.extend(self.accelerate.then_some("-accelerated"));
+        default.extend(self.shards.map(|count| format!("-{count}-shards")));
+        (!self.temporary).then(|| self.data_dir.clone().unwrap_or(default.into()))
+    }
 }
 
 pub(crate) fn run(arguments: &Dev) -> ExitCode {
@@ -102,6 +117,9 @@ fn check_ports(arguments: &Dev, replicas: usize) -> Result<()> {
 }
 
 fn check(arguments: &Dev) -> Result<()> {
+    if arguments.temporary && arguments.data_dir.is_some() {
+        bail!("--temporary deletes the data, and --data-dir keeps it: give only one");
+    }
     if let Some(count) = arguments
         .shards
         .filter(|it| !(1..=shards::MOST).contains(it))
@@ -123,7 +141,7 @@ fn check(arguments: &Dev) -> Result<()> {
 
 fn serve(arguments: &Dev) -> Result<()> {
     let mut signals = Signals::new()?;
-    let data_dir = arguments.data_dir.as_deref().map(DataDir::open);
+    let data_dir = arguments.data_dir().as_deref().map(DataDir::open);
     let data_dir = data_dir.transpose()?;
     let config = data_dir
         .as_ref()
@@ -139,14 +157,19 @@ fn serve(arguments: &Dev) -> Result<()> {
     let lab = match earlier.transpose()?.flatten() {
         _ if arguments.accelerate => Lab::new("dev").context("creating network namespaces")?,
         Some(address) => Lab::loopback_at("dev", address)
-            .context("--data-dir: its group needs the addresses of its first run")?,
+            .context("the data directory's group needs the addresses of its first run")?,
         None => Lab::loopback("dev")?,
     };
     let directory = data_dir.as_ref().map_or(lab.scratch(), DataDir::path);
     let binary = std::env::current_exe().context("finding this binary")?;
-    let launch =
-        Launch::new(binary).with(&["--durability", "disk", "--read-leases", "--hook", "tc"]);
-    let launch = launch.accelerate(if arguments.accelerate { "all" } else { "none" });
+    // The replicas have one clock, so leases risk nothing.
+    let mut launch = Launch::new(binary).with(&["--read-leases"]);
+    if arguments.accelerate {
+        // The namespaces lead nowhere else.
+        launch = launch
+            .accelerate("all")
+            .with(&["--hook", "tc", "--insecure"]);
+    }
     let launch = match arguments.io_threads {
         Some(threads) => launch.with(&["--io-threads", &threads.to_string()]),
         None => launch,
@@ -212,7 +235,7 @@ fn serve(arguments: &Dev) -> Result<()> {
     drop(lab);
     say(&match data_dir {
         Some(kept) => format!("\nStopped. The data is in {}.", kept.path().display()),
-        None => "\nStopped. The data is deleted; --data-dir would keep it.".to_owned(),
+        None => "\nStopped. The data is deleted.".to_owned(),
     });
     Ok(())
 }

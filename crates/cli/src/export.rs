@@ -28,7 +28,7 @@ use crate::output::conclude;
 #[argh(
     subcommand,
     name = "export",
-    example = "{command_name} --output dump.rdb\n{command_name} --cut-over redis://user:password@10.0.0.5:6379",
+    example = "{command_name} --output dump.rdb\n{command_name} --password-file password --cut-over redis://user@10.0.0.5:6379",
     note = "The file is one consistent snapshot, with everything that was acknowledged before the \
             command started. The group keeps serving. Only the file's owner can read it. In a cluster it \
             has one such snapshot of each group.",
@@ -49,6 +49,10 @@ pub(crate) struct Export {
     #[argh(option)]
     cut_over: Vec<String>,
 
+    /// file with the followers' password, or - for standard input (default: the URL's, then $REDISCLI_AUTH)
+    #[argh(option)]
+    password_file: Option<PathBuf>,
+
     /// for rediss://: a PEM file with the authorities of the follower's certificate (default: the system's)
     #[argh(option)]
     cacert: Option<PathBuf>,
@@ -65,8 +69,8 @@ pub(crate) struct Export {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
-    /// otherwise none)
+    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key,
+    /// then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 

@@ -13,16 +13,17 @@ use electrode_redis_server::net::tls::TlsClient;
 use crate::arguments::{Time, USAGE, config_path};
 use crate::cluster::Cluster;
 use crate::connect::{connect, key_for};
+use crate::password;
 
 /// Copy the keys of an RDB file, an AOF or a running Redis into a running group.
 #[derive(FromArgs, Debug)]
 #[argh(
     subcommand,
     name = "import",
-    example = "{command_name} dump.rdb\n{command_name} --follow redis://user:password@10.0.0.5:6379\n\
-               {command_name} --cut-over redis://user:password@10.0.0.5:6379",
+    example = "{command_name} dump.rdb\n{command_name} --follow --password-file password redis://user@10.0.0.5:6379\n\
+               {command_name} --cut-over --password-file password redis://user@10.0.0.5:6379",
     note = "The whole file or snapshot is checked before anything is written. A snapshot is kept in $TMPDIR \
-            meanwhile. A server's password may be in $REDISCLI_AUTH instead of the URL.",
+            meanwhile. A password in the URL is removed from the process list after the start.",
     error_code(
         1,
         "the source can't be imported, or a database isn't empty: nothing was changed"
@@ -44,9 +45,13 @@ pub(crate) struct Import {
     config: Option<PathBuf>,
 
     /// file with this client's name and key, if the group requires one (default:
-    /// $ELECTRODE_CLIENT_KEY_FILE, otherwise none)
+    /// $ELECTRODE_CLIENT_KEY_FILE, then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
+
+    /// file with the server's password, or - for standard input (default: the URL's, then $REDISCLI_AUTH)
+    #[argh(option)]
+    password_file: Option<PathBuf>,
 
     /// import into databases that have keys already, and overwrite those of the same name
     #[argh(switch)]
@@ -214,8 +219,14 @@ impl Import {
             !((replicates || self.stop_following) && (self.check || self.drop_field_ttls)),
             "--check and --drop-field-ttls are only for a single import"
         );
+        password::hide_in_urls()?;
+        let password = self
+            .password_file
+            .as_deref()
+            .map(password::read)
+            .transpose()?;
         let server = match (&self.source, self.stop_following) {
-            (Some(source), _) => Server::parse(source)?,
+            (Some(source), _) => Server::parse(source, password.as_deref())?,
             (None, true) => None,
             (None, false) => bail!("expected a file or a URL"),
         };

@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::output::conclude;
@@ -35,8 +35,7 @@ pub(crate) fn run(arguments: &Keygen) -> ExitCode {
 }
 
 fn write(arguments: &Keygen) -> Result<()> {
-    let key = u128::from_be_bytes(random().context("reading random bytes")?);
-    let mut line = format!("{key:032x}\n");
+    let mut line = secret()? + "\n";
     if let Some(name) = &arguments.client {
         line = format!("{name} {line}");
         let is_word = !name.is_empty() && !name.contains(char::is_whitespace);
@@ -49,15 +48,29 @@ fn write(arguments: &Keygen) -> Result<()> {
     let Some(path) = &arguments.file else {
         return Ok(std::io::stdout().write_all(line.as_bytes())?);
     };
+    create(path, &line, SECRET)
+}
+
+/// 32 random hex digits.
+pub(crate) fn secret() -> Result<String> {
+    let number = u128::from_be_bytes(random().context("reading random bytes")?);
+    Ok(format!("{number:032x}"))
+}
+
+/// The permissions of a file that only its owner can read.
+pub(crate) const SECRET: u32 = 0o600;
+
+/// Writes a new file with these permissions. A failure leaves none.
+pub(crate) fn create(path: &Path, text: &str, mode: u32) -> Result<()> {
     let opened = OpenOptions::new()
         .write(true)
         .create_new(true)
-        .mode(0o600)
+        .mode(mode)
         .open(path);
     let mut file = opened
-        .with_context(|| format!("creating {}; no key is ever overwritten", path.display()))?;
+        .with_context(|| format!("creating {}; no file is ever overwritten", path.display()))?;
     let written = file
-        .write_all(line.as_bytes())
+        .write_all(text.as_bytes())
         .and_then(|()| file.sync_all());
     if written.is_err() {
         let _ = std::fs::remove_file(path);

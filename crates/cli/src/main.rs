@@ -20,12 +20,14 @@ mod environment;
 mod escape;
 mod export;
 mod import;
+mod init;
 mod inspect;
 mod keygen;
 mod lock;
 mod man;
 mod member;
 mod output;
+mod password;
 mod replica;
 mod restore;
 mod settings;
@@ -57,6 +59,7 @@ struct Electrode {
 #[allow(clippy::large_enum_variant, reason = "there is one value")]
 enum Command {
     Dev(dev::Dev),
+    Init(init::Init),
     Replica(replica::Replica),
     Check(check::Check),
     Keygen(keygen::Keygen),
@@ -97,6 +100,7 @@ fn main() -> ExitCode {
     }
     match arguments.command {
         Command::Dev(arguments) => dev::run(&arguments),
+        Command::Init(arguments) => init::run(&arguments),
         Command::Replica(arguments) => replica::run(arguments),
         Command::Check(arguments) => check::run(arguments),
         Command::Keygen(arguments) => keygen::run(&arguments),

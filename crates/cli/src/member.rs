@@ -26,8 +26,7 @@ use crate::cluster::listing::Listing;
 use crate::cluster::{all_covered, shares_machines};
 use crate::environment::{Client, Instant, Membership, ask, ask_group, sleep};
 use crate::output::conclude;
-use crate::replica::credentials;
-use crate::replica::key::group_keys;
+use crate::replica::key::{group_keys, load_config};
 use groups::Groups;
 
 /// How long the replicas have to say who the members are.
@@ -59,7 +58,8 @@ pub(crate) struct Member {
     config: Option<PathBuf>,
 
     /// the file with the group's secret key, which is needed for changes (default:
-    /// $CREDENTIALS_DIRECTORY/group-key if it exists, otherwise none)
+    /// $CREDENTIALS_DIRECTORY/group-key,
+    /// then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
@@ -107,11 +107,12 @@ pub(crate) fn config_and_keys(
     config: Option<PathBuf>,
     group_key_file: Option<&Path>,
 ) -> anyhow::Result<(Config, Keys)> {
-    let config = Config::load(config_path(config))?;
-
-    let keys = group_keys(group_key_file, credentials::directory().as_deref())?;
+    let config = load_config(config, group_key_file)?;
+    let keys = group_keys(&config)?;
     if config.encrypt && keys.own == Key::UNKEYED {
-        bail!("the configuration says `encrypt`: give the group's key with --group-key-file");
+        bail!(
+            "the configuration says `encrypt`: copy the file group-key beside it, or name it with --group-key-file"
+        );
     }
     Ok((config, keys))
 }
@@ -248,7 +249,7 @@ fn act_once(arguments: &Member, covered: &mut Vec<String>) -> anyhow::Result<Str
 
 /// The index of a replica that was started before it was added.
 fn running_at(address: SocketAddr, file: &Config) -> anyhow::Result<Option<ReplicaId>> {
-    let answer = ask(&[address], Duration::from_millis(500))?.pop();
+    let answer = ask(&[address], None, Duration::from_millis(500))?.pop();
     let Some(report) = answer.and_then(|answer| answer.report.ok()) else {
         return Ok(None);
     };
@@ -266,7 +267,7 @@ fn running_at(address: SocketAddr, file: &Config) -> anyhow::Result<Option<Repli
 fn await_quorum(addresses: &[SocketAddr], timeout: Duration) -> anyhow::Result<()> {
     let until = Instant::now() + timeout;
     loop {
-        let health = Health::of(&ask_group(addresses, Duration::from_millis(500))?);
+        let health = Health::of(&ask_group(addresses, None, Duration::from_millis(500))?);
         match health.serves() {
             true => return Ok(()),
             false if Instant::now() < until => sleep(PAUSE),
@@ -292,7 +293,7 @@ fn config_of(epoch: &Epoch, file: &Config) -> anyhow::Result<String> {
 
 /// Whether a replica reports a cluster.
 fn is_in_cluster(addresses: &[SocketAddr]) -> bool {
-    let answers = ask_group(addresses, Duration::from_millis(500)).unwrap_or_default();
+    let answers = ask_group(addresses, None, Duration::from_millis(500)).unwrap_or_default();
     (answers.iter()).any(|it| it.report.as_ref().is_ok_and(|it| it.cluster.is_some()))
 }
 

@@ -37,3 +37,13 @@ pub(crate) fn show_warnings() {
     let subscriber = format.without_time().with_target(false).finish();
     tracing::subscriber::set_global_default(subscriber).expect("it is the first");
 }
+
+/// A path as one word of a shell.
+pub(crate) fn quoted(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    let is_safe = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+    if text.chars().all(is_safe) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

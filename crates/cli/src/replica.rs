@@ -4,7 +4,7 @@
 mod allocator;
 mod app;
 pub(crate) mod cluster;
-pub(crate) mod credentials;
+mod credentials;
 pub(crate) mod directories;
 mod flags;
 pub(crate) mod io_threads;
@@ -36,7 +36,6 @@ use electrode_redis_machine::settings::{LEAST_MEMORY_MIB, OtherFlags};
 use electrode_redis_server::StartError;
 use electrode_store::Null;
 use electrode_store::Policy;
-use electrode_wire::Key;
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::arguments::{USAGE, config_path};
@@ -50,7 +49,7 @@ use reload::Reloads;
 #[argh(
     subcommand,
     name = "replica",
-    example = "electrode replica --index 0 --durability adaptive --resp 127.0.0.1:6379",
+    example = "electrode replica --index 0 --resp 127.0.0.1:6379",
     error_code(1, "the replica couldn't start, or had to stop"),
     error_code(
         2,
@@ -112,7 +111,8 @@ pub(crate) struct Replica {
     maxmemory_policy: Policy,
 
     /// directory for this replica's files: the group's ID, the latest view that it has joined, and its log, or in
-    /// memory mode the state that it saves when it stops (default: $STATE_DIRECTORY, then ./electrode-INDEX.state)
+    /// memory mode the state that it saves when it stops (default: $STATE_DIRECTORY, then electrode-INDEX.state in
+    /// the working directory or beside the configuration file; it is created only if those two directories are the same)
     #[argh(option)]
     state_dir: Option<PathBuf>,
 
@@ -121,7 +121,7 @@ pub(crate) struct Replica {
     bootstrap: bool,
 
     /// file with the group's secret key: 32 hex digits or 16 bytes; the same on all replicas (default:
-    /// $CREDENTIALS_DIRECTORY/group-key if it exists, otherwise none)
+    /// $CREDENTIALS_DIRECTORY/group-key, then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
@@ -135,6 +135,11 @@ pub(crate) struct Replica {
     #[argh(switch)]
     require_client_key: bool,
 
+    /// let other machines read and write without a secret: at the replica's own port without a key, and at --resp
+    /// without a password
+    #[argh(switch)]
+    insecure: bool,
+
     /// address on which to serve the status page, Prometheus metrics and health checks, for example 127.0.0.1:9100
     #[argh(option)]
     http: Option<SocketAddr>,
@@ -144,9 +149,10 @@ pub(crate) struct Replica {
     resp: Option<SocketAddr>,
 
     /// ACL file with the Redis users of --resp; reloaded on SIGHUP (default: $CREDENTIALS_DIRECTORY/resp-users if it
-    /// exists, otherwise no authentication)
+    /// exists). Without a password only loopback clients are served
     #[argh(option)]
     resp_users: Option<PathBuf>,
+
     /// the name under which Sentinel clients find the group (default: mymaster)
     #[argh(option)]
     resp_master_name: Option<String>,
@@ -243,11 +249,11 @@ pub(crate) struct Replica {
     #[argh(option)]
     watchdog_seconds: Option<u32>,
 
-    /// when a write reaches the disk: memory (default), adaptive (recommended) or disk. With memory there is no log
-    /// on disk: a replica that crashes recovers from the others, and all data is lost if a majority crashes. With
-    /// adaptive a write is fsynced just after the reply if a majority and one more replica have it, and otherwise
-    /// before the reply. With disk it is always fsynced before the reply
-    #[argh(option, default = "Mode::Memory", from_str_fn(durability))]
+    /// when a write reaches the disk: disk (default), adaptive or memory. With disk it is fsynced before the reply.
+    /// With adaptive it is fsynced just after the reply if a majority and one more replica have it, so a power cut of
+    /// all machines can lose the last 100 ms. With memory there is no log on disk, and all data is lost if a majority
+    /// crashes
+    #[argh(option, default = "Mode::Disk", from_str_fn(durability))]
     durability: Mode,
 }
 
@@ -268,12 +274,30 @@ impl Replica {
         }
     }
 
-    fn state_dir(&self) -> PathBuf {
-        let given = self
+    /// Sets `state_dir`, so that no later step can find another one.
+    fn choose_state_dir(&mut self) -> anyhow::Result<()> {
+        self.state_dir = self
             .state_dir
-            .clone()
+            .take()
             .or_else(|| directory("STATE_DIRECTORY"));
-        given.unwrap_or_else(|| format!("electrode-{}.state", self.index).into())
+        if self.state_dir.is_none() {
+            let config = Config::load(config_path(self.config.clone()))?;
+            let found = config.default_state_dir(self.index);
+            if found.is_none() {
+                check_index(&config, self.index)?;
+            }
+            self.state_dir = Some(found.ok_or(RunError::NoStateDir(self.index))?);
+        }
+        Ok(())
+    }
+
+    fn state_dir(&self) -> PathBuf {
+        self.state_dir.clone().expect("it is chosen first")
+    }
+
+    /// The configuration file, with the key of this command line.
+    fn load_config(&self) -> anyhow::Result<Config> {
+        key::load_config(self.config.clone(), self.group_key_file.as_deref())
     }
 }
 
@@ -303,7 +327,8 @@ pub(crate) fn run(mut arguments: Replica) -> ExitCode {
         }
     };
     listen_without_ipv6(&mut arguments);
-    let ended = match shards::prepare(&mut arguments) {
+    let prepared = (arguments.choose_state_dir()).and_then(|()| shards::prepare(&mut arguments));
+    let ended = match prepared {
         Ok(None) => serve(arguments, &words),
         Ok(Some(count)) => return supervisor::run(&arguments, count, &words),
         Err(error) => Err((format!("{error:#}"), USAGE)),
@@ -410,7 +435,6 @@ fn durability(text: &str) -> Result<Mode, String> {
 struct Checked {
     config: Config,
     replicas: Vec<SocketAddr>,
-    key_file: Option<PathBuf>,
     client_keys: Option<PathBuf>,
     watchdog: Option<Duration>,
     timeout_factor: u32,
@@ -419,23 +443,14 @@ struct Checked {
 impl Checked {
     /// `None`: a signal has stopped the replica while it waited for a name.
     fn new(arguments: &Replica) -> anyhow::Result<Option<Checked>> {
-        let file = Config::load(config_path(arguments.config.clone()))?;
+        let file = arguments.load_config()?;
         let config = shards::of_shard(
             shards::file_at_start(file, arguments),
             &shards::machine_of(arguments),
             arguments.shard,
         )?;
         let index = arguments.index;
-        match config.replicas.get(usize::from(index)) {
-            Some(endpoint) if !endpoint.is_none() => {}
-            Some(_) => bail!(
-                "--index {index}: the configuration has no replica there: it was removed from the group"
-            ),
-            None => bail!(
-                "--index {index}: the configuration has {} replicas, counted from 0",
-                config.replicas.len()
-            ),
-        }
+        check_index(&config, index)?;
         if config.cluster.is_some() && arguments.resp.is_none() {
             bail!(
                 "the configuration has a `cluster` line, which needs --resp: the Redis port speaks to the other groups"
@@ -462,8 +477,7 @@ impl Checked {
             }
             _ => {}
         }
-        let credentials = credentials::directory();
-        let keys = key::group_keys(arguments.group_key_file.as_deref(), credentials.as_deref())?;
+        let keys = key::group_keys(&config)?;
         let search = electrode_replica::AddressSearch {
             config: config.clone(),
             own: electrode_vr::ReplicaId(index),
@@ -482,10 +496,6 @@ impl Checked {
             replicas[usize::from(index)],
         )?;
         Ok(Some(Checked {
-            key_file: credentials::named_or_secret(
-                &arguments.group_key_file,
-                credentials::GROUP_KEY,
-            ),
             client_keys: credentials::named_or_secret(
                 &arguments.client_keys,
                 credentials::CLIENT_KEYS,
@@ -521,6 +531,7 @@ fn builder<S: StateMachine>(
         .backup_leases(arguments.backup_leases)
         .bootstrap(arguments.bootstrap)
         .require_client_key(arguments.require_client_key)
+        .insecure(arguments.insecure)
         .busy_poll(arguments.busy_poll)
         .batching(!arguments.no_batching)
         .kernel_writes(!arguments.no_kernel_writes)
@@ -534,9 +545,6 @@ fn builder<S: StateMachine>(
     if let Some(name) = arguments.interface {
         builder = builder.interface(name);
     }
-    if let Some(file) = checked.key_file {
-        builder = builder.group_key_file(file);
-    }
     if let Some(file) = checked.client_keys {
         builder = builder.client_keys_file(file);
     }
@@ -547,6 +555,19 @@ fn builder<S: StateMachine>(
         builder = builder.watchdog(timeout);
     }
     builder
+}
+
+fn check_index(config: &Config, index: u8) -> anyhow::Result<()> {
+    match config.replicas.get(usize::from(index)) {
+        Some(endpoint) if !endpoint.is_none() => Ok(()),
+        Some(_) => bail!(
+            "--index {index}: the configuration has no replica there: it was removed from the group"
+        ),
+        None => bail!(
+            "--index {index}: the configuration has {} replicas, counted from 0",
+            config.replicas.len()
+        ),
+    }
 }
 
 fn timeout_factor(factor: u8) -> anyhow::Result<u32> {

@@ -12,11 +12,13 @@ use std::time::Duration;
 use anyhow::Context;
 use argh::FromArgs;
 use electrode_config::Config;
+use electrode_replica::key_files::status_key;
 use electrode_replica::query::{Answer, Health};
 
-use crate::arguments::{Time, config_path};
+use crate::arguments::{Time, client_key, client_key_file};
 use crate::cluster::listing::Listing;
 use crate::environment::ask_group;
+use crate::replica::key::load_config;
 
 /// The interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
@@ -38,6 +40,12 @@ pub(crate) struct Status {
     /// configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
     #[argh(option)]
     config: Option<PathBuf>,
+
+    /// the file with the group's key or a client's. With `encrypt` only the replicas' health is shown without one
+    /// (default: $CREDENTIALS_DIRECTORY/group-key, then group-key beside the configuration, then
+    /// $ELECTRODE_CLIENT_KEY_FILE)
+    #[argh(option)]
+    group_key_file: Option<PathBuf>,
 
     /// print one JSON object
     #[argh(switch)]
@@ -97,7 +105,7 @@ pub(crate) fn run(arguments: Status) -> ExitCode {
 /// Asks the members of the configuration's group.
 fn ask_configured(config: &Config, timeout: Duration) -> anyhow::Result<Vec<Answer>> {
     let resolver = crate::member::resolver(config)?;
-    let answers = ask_group(&resolver.addresses(), timeout)?;
+    let answers = ask_group(&resolver.addresses(), status_key(config).as_ref(), timeout)?;
     Ok(electrode_replica::query::with_unresolved(
         answers, &resolver,
     ))
@@ -108,7 +116,16 @@ pub(crate) fn describe(
     arguments: &Status,
     patience: Duration,
 ) -> anyhow::Result<(Verdict, String)> {
-    let config = Config::load(config_path(arguments.config.clone()))?;
+    if let Some(file) = &arguments.group_key_file {
+        client_key(Some(file.clone()))?;
+    }
+    let mut config = load_config(
+        arguments.config.clone(),
+        arguments.group_key_file.as_deref(),
+    )?;
+    if status_key(&config).is_none() {
+        config.key_file = client_key_file(None);
+    }
     let listing = Listing::within(&config, patience);
     let config = &listing.config;
     let answers = ask_configured(config, patience)?;
@@ -170,6 +187,18 @@ fn as_json(
 
 fn row(answer: &Answer, health: &Health) -> serde_json::Value {
     match &answer.report {
+        Ok(report) if report.needs_key => serde_json::json!({
+            "index": report.index,
+            "address": report.address,
+            "reachable": true,
+            "needs_key": true,
+            "role": report.role,
+            "standing": report.standing,
+            "status": report.status,
+            "catching_up": report.catching_up,
+            "epoch": report.epoch,
+            "view": report.view,
+        }),
         Ok(report) => {
             let mut value = serde_json::to_value(report).unwrap_or_default();
             value["reachable"] = true.into();

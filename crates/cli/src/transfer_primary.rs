@@ -27,8 +27,8 @@ pub(crate) struct TransferPrimary {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
-    /// otherwise none)
+    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key,
+    /// then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 

@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use argh::FromArgs;
 use electrode_config::text::{self, Comments};
 use electrode_redis_machine::acl::{self, prepared};
+use electrode_redis_machine::settings::password_rule;
 use electrode_store::error_kind::without_generic_code;
 
 use crate::admin_request::{Group, finish};
@@ -19,11 +20,11 @@ use crate::escape;
 #[argh(
     subcommand,
     name = "users",
-    example = "{command_name} list\n{command_name} set web 'on >PASSWORD ~web:* +@all -@dangerous'\n\
+    example = "{command_name} list\n{command_name} set web 'on ~web:* +@all -@dangerous' --password-file password\n\
                {command_name} delete web\n{command_name} load users.acl",
     note = "It needs the group's key, and no Redis password. `set` takes the rules of ACL SETUSER, and `load` \
             replaces all users by those of an ACL file. Other users of this machine can see a password on a \
-            command line: give its SHA-256 after #, or use a file.",
+            command line: use --password-file.",
     error_code(1, "the group refused the request, and nothing has changed"),
     error_code(2, "the command line, a file or the key is wrong"),
     error_code(3, "the group doesn't answer; a change may have been made")
@@ -33,8 +34,8 @@ pub(crate) struct Users {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
-    /// otherwise none)
+    /// the file with the group's secret key (default: $CREDENTIALS_DIRECTORY/group-key,
+    /// then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 
@@ -42,6 +43,10 @@ pub(crate) struct Users {
     /// $ELECTRODE_CLIENT_KEY_FILE)
     #[argh(option)]
     client_key_file: Option<PathBuf>,
+
+    /// for `set`: a file with the user's only password from now on, or - for standard input
+    #[argh(option)]
+    password_file: Option<PathBuf>,
 
     /// how long to wait for the group, in seconds or as 200ms (default: 10)
     #[argh(option, default = "Time(Duration::from_secs(10))")]
@@ -59,11 +64,18 @@ pub(crate) fn run(arguments: &Users) -> ExitCode {
         key_file: &arguments.client_key_file,
         timeout: arguments.timeout.0,
     };
-    finish("users", act(&group, &arguments.words))
+    finish(
+        "users",
+        act(&group, &arguments.words, arguments.password_file.as_deref()),
+    )
 }
 
-fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
+fn act(group: &Group<'_>, words: &[String], password_file: Option<&Path>) -> Result<String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    ensure!(
+        password_file.is_none() || words.first() == Some(&"set"),
+        "--password-file is only for `set`"
+    );
     match words[..] {
         ["list"] => {
             let lines = group.run(&[b"acl", b"list"])?;
@@ -75,7 +87,10 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
         }
         ["set", name, ref rules @ ..] => {
             let rules = rules.iter().flat_map(|rules| rules.split_whitespace());
-            let rules: Vec<&[u8]> = rules.map(str::as_bytes).collect();
+            let mut rules: Vec<&[u8]> = rules.map(str::as_bytes).collect();
+            let password = password_file.map(crate::password::read).transpose()?;
+            let password = password.map(|password| password_rule(&password));
+            rules.extend(password.iter().flat_map(|rule| [b"resetpass", &rule[..]]));
             let rules = prepared(name.as_bytes(), &rules);
             let rules = rules.map_err(|why| anyhow!("{}", without_generic_code(&why)))?;
             let start: [&[u8]; 3] = [b"acl", b"setuser", name.as_bytes()];

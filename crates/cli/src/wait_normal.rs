@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use argh::FromArgs;
 use electrode_config::{Config, Resolver};
+use electrode_replica::key_files::status_key;
 use electrode_replica::query::{self, Answer};
 
 use crate::arguments::config_path;
@@ -95,7 +96,8 @@ fn wait(arguments: &WaitNormal) -> anyhow::Result<Option<String>> {
 
 fn missing_in(config: &Config, wanted: Option<usize>) -> anyhow::Result<Option<String>> {
     let resolver = Resolver::new(config)?;
-    let answers = query::ask_group(&resolver.addresses(), ANSWER).context("a socket")?;
+    let answers = query::ask_group(&resolver.addresses(), status_key(config).as_ref(), ANSWER)
+        .context("a socket")?;
     let mut answers = query::with_unresolved(answers, &resolver);
     if let Some(index) = wanted {
         let indexes: Vec<String> = answers.iter().map(|it| it.index.to_string()).collect();

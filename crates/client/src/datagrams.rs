@@ -122,6 +122,12 @@ impl Datagrams {
         Datagrams { key, ..self }
     }
 
+    /// The same socket, whose status requests show that their sender has this key.
+    #[must_use]
+    pub fn with_status_key(self, key: Option<ClientKey>) -> Datagrams {
+        Datagrams { key, ..self }
+    }
+
     pub(crate) fn key(&self) -> Option<&ClientKey> {
         self.key.as_ref()
     }

@@ -229,6 +229,8 @@ impl Config {
                 own: number,
                 ..cluster.clone()
             }),
+            key_file: self.key_file.clone(),
+            directory: self.directory.clone(),
             file: self.file.clone(),
             lines: vec![shard.line; shard.replicas.len()],
         })

@@ -25,7 +25,7 @@ pub mod text;
 
 use std::fmt;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub use cluster::{
     Cluster, MOST_PER_MACHINE, SHARDS_FILE, Shard, of_local_shard, recorded_shards, with_machines,
@@ -38,6 +38,9 @@ pub use resolver::Resolver;
 
 /// The longest configuration file, in bytes; far more than the largest group needs.
 pub const MAX_FILE_BYTES: usize = 64 << 10;
+
+/// The name of the file with the group's key, beside a configuration file that has the line `encrypt`.
+pub const KEY_FILE: &str = "group-key";
 
 /// A group of replicas. A replica's index is its position in [`Config::replicas`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +55,11 @@ pub struct Config {
     pub encrypt: bool,
     /// The cluster that the group belongs to: the lines `cluster` and `shard`.
     pub cluster: Option<Cluster>,
+    /// The file with the key that replicas and clients use unless they are given another. With the line `encrypt`,
+    /// [`Config::load`] finds `group-key` beside the configuration file.
+    pub key_file: Option<PathBuf>,
+    /// The directory of the file, if the configuration was loaded from one.
+    directory: Option<PathBuf>,
     /// The name of the file, for later errors.
     file: String,
     /// The line of each replica in the file, from 1.
@@ -67,7 +75,7 @@ impl Config {
         let path = path.as_ref();
         let file = path.display().to_string();
         match text::read_bytes(path, MAX_FILE_BYTES) {
-            Ok(bytes) => Config::parse_bytes(&bytes, &file),
+            Ok(bytes) => Ok(Config::parse_bytes(&bytes, &file)?.beside(path)),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                 Err(ConfigError::TooLong { file })
             }
@@ -76,6 +84,31 @@ impl Config {
                 error: error.to_string(),
             }),
         }
+    }
+
+    fn beside(mut self, file: &Path) -> Config {
+        let key_file = file.with_file_name(KEY_FILE);
+        self.key_file = (self.encrypt && key_file.exists()).then_some(key_file);
+        self.directory = Some(file.with_file_name("."));
+        self
+    }
+
+    /// The state directory of a replica that was given none: `electrode-INDEX.state` in the working directory, or else
+    /// beside the configuration file.
+    ///
+    /// A new one is only for a working directory that has that file, and otherwise the result is `None`. A start from
+    /// the wrong directory would form a new, empty group.
+    #[must_use]
+    pub fn default_state_dir(&self, index: u8) -> Option<PathBuf> {
+        let here = PathBuf::from(format!("electrode-{index}.state"));
+        if here.exists() {
+            return Some(here);
+        }
+        let directory = self.directory.as_ref()?.canonicalize().ok()?;
+        if Path::new(".").canonicalize().ok()? == directory {
+            return Some(here);
+        }
+        Some(directory.join(here)).filter(|beside| beside.exists())
     }
 }
 

@@ -244,6 +244,8 @@ impl Group {
             replicas,
             warnings,
             encrypt: self.encrypt,
+            key_file: None,
+            directory: None,
             file: file.to_owned(),
             lines,
         })

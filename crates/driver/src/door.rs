@@ -132,6 +132,8 @@ pub enum Received {
         nonce: Nonce,
         /// Where the answer goes.
         source: SocketAddr,
+        /// Whether the sender may see all of it. In a group that encrypts, that takes a key.
+        sees_all: bool,
     },
 }
 
@@ -352,7 +354,12 @@ impl Door {
                 };
                 Ok(self.challenge(question, source, packs))
             }
-            Packet::StatusRequest { nonce, .. } => Ok(Received::StatusRequest { nonce, source }),
+            Packet::StatusRequest { nonce, .. } => Ok(Received::StatusRequest {
+                nonce,
+                source,
+                sees_all: !self.clients_must_encrypt
+                    || electrode_wire::proves_key(bytes, |id| self.key_of(id)),
+            }),
             Packet::Reply { .. } | Packet::Challenge { .. } | Packet::StatusReply { .. } => {
                 Err(Refusal::NotForReplicas)
             }

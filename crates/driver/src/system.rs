@@ -86,11 +86,16 @@ pub trait Network: Fallible {
     /// Sends everything that is waiting, in order, and the parts that the door has
     /// ([`Door::give_parts`]). Returns how many datagrams left.
     fn flush(&mut self, door: &mut Door) -> usize;
-    /// The encoded answer to a question about this replica's status.
+    /// The encoded answer to a question about this replica's status. Without `sees_all` it has only the public part.
     ///
     /// # Errors
     /// The question isn't answered.
-    fn answer_status(&mut self, driver: &Driver<'_>, nonce: Nonce) -> Result<Vec<u8>, Refusal>;
+    fn answer_status(
+        &mut self,
+        driver: &Driver<'_>,
+        nonce: Nonce,
+        sees_all: bool,
+    ) -> Result<Vec<u8>, Refusal>;
     /// An encoded answer goes to the address that asked.
     fn answer(&mut self, door: &mut Door, to: SocketAddr, message: Vec<u8>);
 }

@@ -39,12 +39,15 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// For a group without a key. This sends nothing yet.
+    /// For a group without a key, or with its key in [`Config::key_file`]. This sends nothing yet.
     ///
     /// # Errors
     /// The addresses can't be those of one group. A name that doesn't resolve is a replica that is down.
     pub fn connect(config: &Config) -> Result<Admin, AdminError> {
-        Admin::with_key(config, Key::UNKEYED)
+        match &config.key_file {
+            Some(file) => Admin::connect_with_key_file(config, file),
+            None => Admin::with_key(config, Key::UNKEYED),
+        }
     }
 
     /// For a group whose replicas have this [`Builder::group_key_file`](crate::Builder::group_key_file).
@@ -138,7 +141,8 @@ impl Admin {
     /// # Errors
     /// The system provides no socket.
     pub fn status(&self, timeout: Duration) -> Result<Vec<Answer>, AdminError> {
-        query::ask_group(&self.addresses, timeout).map_err(AdminError::Socket)
+        let key = crate::ClientKey::of_group(self.key.key);
+        query::ask_group(&self.addresses, key.as_ref(), timeout).map_err(AdminError::Socket)
     }
 
     /// Writes the group's state to a file. It has every operation that was acknowledged before the

@@ -91,15 +91,15 @@ impl<S: StateMachine> Builder<S> {
 
     /// The directory for the state that has to survive the process: always the promised view, and
     /// with [`Durability::Disk`] also the log. The replica creates it if it doesn't exist. The
-    /// default is `electrode-INDEX.state` in the working directory.
+    /// default is that of [`Config::default_state_dir`].
     pub fn state_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.state_dir = Some(directory.into());
         self
     }
 
     /// The state that survives the process, the same on all replicas. The default is
-    /// [`Durability::Memory`]: a replica that restarts recovers from the others, and the state is
-    /// lost if more than f replicas end at once. For production we recommend [`Builder::adaptive_durability`].
+    /// [`Durability::Disk`]: a write is on a majority's disks before its reply. With [`Durability::Memory`] a replica
+    /// that restarts recovers from the others, and the state is lost if more than f replicas end at once.
     pub fn durability(mut self, durability: Durability) -> Self {
         self.options.durability = durability;
         self
@@ -173,10 +173,16 @@ impl<S: StateMachine> Builder<S> {
 
     /// The file with the group's secret key, with which replicas authenticate each other's messages: 32
     /// hex digits or 16 bytes, the same on all of them. A second line may have another key that is
-    /// accepted, and SIGHUP reloads the file. By default there is no key, and every host that can reach
-    /// the replicas' addresses can pose as one of them.
+    /// accepted, and SIGHUP reloads the file. The default is [`Config::key_file`].
     pub fn group_key_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.options.key_file = Some(file.into());
+        self
+    }
+
+    /// Whether to start although anyone who reaches the replica's port can read and write. Otherwise a group whose
+    /// addresses aren't all loopback needs the line `encrypt` in its configuration, or [`Builder::require_client_key`].
+    pub fn insecure(mut self, insecure: bool) -> Self {
+        self.options.insecure = insecure;
         self
     }
 
@@ -358,13 +364,13 @@ impl<S: StateMachine> Builder<S> {
         if !(1..=100).contains(&timeout_factor) {
             return Err(RunError::TimeoutFactor(timeout_factor));
         }
+        self.options.key_file = self.options.key_file.or(config.key_file.clone());
         let keys = self.keys()?;
         if self.options.app.is_none() {
             warn_of_type_name::<S>();
         }
-        let state_dir = self
-            .state_dir
-            .unwrap_or_else(|| format!("electrode-{index}.state").into());
+        let state_dir = self.state_dir.or_else(|| config.default_state_dir(index));
+        let state_dir = state_dir.ok_or(RunError::NoStateDir(index))?;
         let search = AddressSearch {
             config: config.clone(),
             own: ReplicaId(index),

@@ -32,9 +32,11 @@ impl Client {
     /// resolve is a replica that is down, and is tried again.
     ///
     /// # Errors
-    /// The addresses can't be those of one group, the system provides no sockets, or the configuration says `encrypt`.
+    /// The addresses can't be those of one group, the system provides no sockets, or the configuration says `encrypt`
+    /// and there is no usable [`Config::key_file`].
     pub fn connect(config: &Config) -> Result<Client, ConnectError> {
-        Client::with_key(config, None)
+        let key = config.key_file.as_ref().map(read_group_key);
+        Client::with_key(config, key.transpose()?)
     }
 
     /// The same for a group whose clients have keys. If the configuration says `encrypt`, requests and

@@ -26,6 +26,12 @@ pub enum RunError {
         /// The number of replicas in the configuration.
         replicas: usize,
     },
+    /// The replica of this index was given no state directory, and finds none.
+    #[error(
+        "found no electrode-{0}.state in the working directory or beside the configuration file, and an empty one could \
+         start a new, empty group: name the directory with --state-dir (`Builder::state_dir` in a program)"
+    )]
+    NoStateDir(u8),
     /// The timeout factor is out of range.
     #[error("timeout factor {0}: expected 1 to 100")]
     TimeoutFactor(u32),
@@ -147,6 +153,9 @@ pub enum ConnectError {
     /// The configuration says `encrypt`, and this client can't.
     #[error(transparent)]
     Encryption(#[from] crate::EncryptionError),
+    /// The key beside the configuration file can't be read.
+    #[error(transparent)]
+    Key(#[from] KeyError),
 }
 
 /// Why the replicas' status can't be requested.

@@ -33,15 +33,15 @@ impl Replica {
 /// A [`LocalState`] of any type. It keeps no invariant that a panic could break.
 pub(crate) type AnyLocalState = AssertUnwindSafe<Box<dyn Any + Send + Sync>>;
 
-/// A replica on a thread of its own. Dropping it stops the replica at once, as if its process had
-/// been killed.
+/// A replica on a thread of its own. Dropping it shuts the replica down gracefully, as
+/// [`Running::leave`] does.
 ///
 /// If an invariant of the protocol is broken, the replica's thread panics, and [`Running::join`],
 /// [`Running::leave`] and [`Running::stop`] pass the panic on. The group treats that as a crash of
 /// the replica.
 #[derive(Debug)]
 pub struct Running {
-    stop: Stop,
+    pub(crate) stop: Stop,
     pub(crate) roles: Arc<Roles>,
     local_state: Option<AnyLocalState>,
     /// Whether the application's name is that of its type.
@@ -163,7 +163,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.stop.stop();
+        self.stop.leave();
         if let Some(thread) = self.thread.take() {
             // A caller that drops the replica doesn't need its result.
             let _ = thread.join();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use electrode_config::{Config, Resolver};
+use electrode_replica::key_files::status_key;
 use electrode_replica::query::{self, Answer};
 
 use crate::{ResolveError, StatusError};
@@ -12,14 +13,14 @@ use crate::{ResolveError, StatusError};
 ///
 /// The configuration may be outdated, as long as one of its replicas is still a member. The call blocks
 /// for `timeout` at most, or twice that if the members have ever changed. It uses the system's resolver
-/// for names.
+/// for names. A group that encrypts reports its figures only with [`Config::key_file`].
 ///
 /// # Errors
 /// The addresses can't be those of one group, or the system provides no socket. A replica that doesn't reply causes no
 /// error: its entry has the reason.
 pub fn status(config: &Config, timeout: Duration) -> Result<Vec<Answer>, StatusError> {
     let resolver = resolver(config)?;
-    let answers = query::ask_group(&resolver.addresses(), timeout)?;
+    let answers = query::ask_group(&resolver.addresses(), status_key(config).as_ref(), timeout)?;
     Ok(query::with_unresolved(answers, &resolver))
 }
 

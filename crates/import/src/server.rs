@@ -35,7 +35,9 @@ impl fmt::Display for Server {
 
 impl Server {
     /// `None` if the source is not a URL. An error never quotes it, since it may have a password.
-    pub fn parse(source: &str) -> anyhow::Result<Option<Server>> {
+    ///
+    /// `given` is a password from elsewhere. Then the URL has at most a user.
+    pub fn parse(source: &str, given: Option<&[u8]>) -> anyhow::Result<Option<Server>> {
         let (has_tls, rest) = match source.split_once("://") {
             None => return Ok(None),
             Some(("redis" | "valkey", rest)) => (false, rest),
@@ -45,7 +47,15 @@ impl Server {
             ),
         };
         let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
+        let (user, password) = match credentials.split_once(':') {
+            Some(both) => both,
+            None if given.is_some() => (credentials, ""),
+            None => ("", credentials),
+        };
+        ensure!(
+            given.is_none() || password.is_empty(),
+            "the URL has a password too: leave out one of the two"
+        );
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
         let malformed = "expected redis://[user:password@]host[:port][/database]";
         let address = match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
@@ -60,7 +70,8 @@ impl Server {
             address,
             has_tls,
             user: decode(user),
-            password: (!password.is_empty()).then(|| decode(password)),
+            password: (given.map(<[u8]>::to_vec))
+                .or((!password.is_empty()).then(|| decode(password))),
             database: database.context(malformed)?,
         }))
     }
@@ -126,21 +137,24 @@ mod tests {
 
     #[test]
     fn a_url_names_the_address_the_credentials_and_a_database() {
-        let parse = |url| Server::parse(url).unwrap().unwrap();
+        let parse = |url| Server::parse(url, None).unwrap().unwrap();
         let full = parse("redis://ann:p%2Fa@ss@[::1]:7000/3");
         assert_eq!(full.to_string(), "redis://[::1]:7000");
         assert_eq!((&*full.user, full.database), (&b"ann"[..], Some(3)));
         assert_eq!(full.password.unwrap(), b"p/a@ss");
         assert!(parse("redis://:secret@host/") == parse("valkey://secret@host:6379"));
+        let given = |url| Server::parse(url, Some(b"secret"));
+        assert!(given("redis://ann@host").unwrap() == Some(parse("redis://ann:secret@host")));
+        assert!(given("redis://ann:other@host").is_err());
         assert_eq!(parse("redis://[::1]").address, "[::1]:6379");
-        assert!(Server::parse("dump.rdb").unwrap().is_none());
+        assert!(Server::parse("dump.rdb", None).unwrap().is_none());
         for wrong in [
             "unix://:secret@a",
             "redis://ann:secret",
             "redis://",
             "redis://a/secret",
         ] {
-            let error = Server::parse(wrong).err().unwrap();
+            let error = Server::parse(wrong, None).err().unwrap();
             assert!(!format!("{error:#}").contains("secret"), "{wrong}");
         }
     }

@@ -601,7 +601,7 @@ impl Connection {
         if place != Place::Store {
             here::subcommand(command, words)?;
         }
-        self.permit(command, words)?;
+        self.permit(service, command, words)?;
         if self.transaction.is_some() && command.flags.contains(Flags::NO_MULTI) {
             return Err("ERR Command not allowed inside a transaction".to_owned());
         }

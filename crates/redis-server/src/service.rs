@@ -77,6 +77,8 @@ pub trait Files: std::fmt::Debug {
 pub struct Settings {
     /// The users of this replica's file. They apply until the group's state has users.
     pub users: Users,
+    /// Whether only loopback clients may be the user `default` while that has no password, as in Redis's protected mode.
+    pub is_protected: bool,
     /// Whether there is a port for clients. Without one the server only reports flags, and evicts.
     pub has_port: bool,
     /// The values of the flags, and the digest of the users file if there is one.
@@ -130,6 +132,7 @@ impl Default for Settings {
             io_threads: 0,
             on_disk: false,
             syncs_late: false,
+            is_protected: true,
             has_port: true,
             given: Given::new(),
             settled: None,
@@ -295,6 +298,14 @@ impl Service {
         }
     }
 
+    /// Whether the user `default` has no password, and this client may not be that user.
+    pub(crate) fn denies(&self, client: &Identity) -> bool {
+        self.settings.is_protected
+            && !client.is_sentinel
+            && !client.peer.ip().to_canonical().is_loopback()
+            && self.users.initial().is_some()
+    }
+
     /// Whether the users in effect may be outdated, and the group is likely to answer a probe soon.
     pub(crate) fn doubts_users(&self) -> bool {
         self.may_lag || self.level.is_none() && !self.is_out_of_service()
@@ -361,6 +372,15 @@ impl Service {
             ("latency-monitor-threshold", "0".to_owned()),
             ("maxclients", self.settings.connections.to_string()),
             ("port", self.settings.port.to_string()),
+            (
+                "protected-mode",
+                if self.settings.is_protected {
+                    "yes"
+                } else {
+                    "no"
+                }
+                .to_owned(),
+            ),
             ("proto-max-bulk-len", MAX_REDIS_VALUE_BYTES.to_string()),
             // Backups forward writes. StackExchange.Redis would otherwise refuse to send them one.
             ("replica-read-only", "no".to_owned()),

@@ -68,9 +68,16 @@ pub enum RunError {
     },
     /// This setting needs a group key.
     #[error(
-        "{0} needs a group key: `electrode keygen FILE` makes one, for the group key file of every replica"
+        "{0} needs a group key: copy the group's file `group-key` here. For a new group, `electrode keygen FILE` makes one"
     )]
     NoGroupKey(&'static str),
+    /// A member has this address, which isn't loopback, and clients need no key.
+    #[error(
+        "anyone who reaches {0} could read and write all data. `electrode init` adds a group key and the line `encrypt` to \
+         the configuration; to give an existing group its first key, stop all of its replicas. Or keep the port open with \
+         --insecure (`Builder::insecure` in a program)"
+    )]
+    OpenPort(SocketAddr),
     /// This build can't encrypt.
     #[error(transparent)]
     Encryption(#[from] electrode_client::EncryptionError),
@@ -151,6 +158,7 @@ impl RunError {
                 | RunError::StateOfAnother { .. }
                 | RunError::ClientKeys { .. }
                 | RunError::NoGroupKey(_)
+                | RunError::OpenPort(_)
                 | RunError::Encryption(_)
                 | RunError::GroupSize(_)
                 | RunError::Resolve(_)

@@ -3,8 +3,12 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use electrode_config::Config;
 use electrode_config::text::{self, Comments};
 use electrode_wire::{ClientKeys, Keys};
+
+pub use electrode_config::KEY_FILE;
+pub use electrode_wire::ClientKey;
 
 /// The longest file with the group's keys, in bytes.
 const MAX_GROUP_BYTES: usize = 64 << 10;
@@ -29,6 +33,23 @@ pub fn read_group_keys(file: &Path) -> io::Result<Keys> {
 /// The file can't be read, or a line is wrong ([`ErrorKind::InvalidData`]).
 pub fn read_client_keys(file: &Path) -> io::Result<ClientKeys> {
     ClientKeys::parse(&text::read(file, Comments::Separate)?).map_err(invalid)
+}
+
+/// Reads a client's key, or the group's key as that of an operator.
+///
+/// # Errors
+/// The file can't be read, or has neither ([`ErrorKind::InvalidData`]).
+pub fn read_client_key(file: &Path) -> io::Result<ClientKey> {
+    let text = text::read(file, Comments::Separate);
+    let of_group = || ClientKey::of_group(read_group_keys(file).ok()?.own);
+    (text.and_then(|text| ClientKey::parse(&text).map_err(invalid)))
+        .or_else(|error| of_group().ok_or(error))
+}
+
+/// The key for requests of a group's status. They work without one, so a file that can't be read is no error.
+#[must_use]
+pub fn status_key(config: &Config) -> Option<ClientKey> {
+    read_client_key(config.key_file.as_deref()?).ok()
 }
 
 fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {

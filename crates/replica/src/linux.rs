@@ -201,8 +201,13 @@ impl Network for Linux {
         left
     }
 
-    fn answer_status(&mut self, driver: &Driver<'_>, nonce: Nonce) -> Result<Vec<u8>, Refusal> {
-        self.status_answer(driver, nonce)
+    fn answer_status(
+        &mut self,
+        driver: &Driver<'_>,
+        nonce: Nonce,
+        sees_all: bool,
+    ) -> Result<Vec<u8>, Refusal> {
+        self.status_answer(driver, nonce, sees_all)
     }
 
     fn answer(&mut self, door: &mut Door, to: SocketAddr, message: Vec<u8>) {

@@ -42,6 +42,8 @@ pub struct Options {
     pub require_client_key: bool,
     /// Whether to encrypt, and to refuse cleartext. It needs a group key.
     pub encrypt: bool,
+    /// Whether to start although other machines can use the replica's port without a key.
+    pub insecure: bool,
     /// The state machine's name in status and log; `None`: the name of its type.
     pub app: Option<String>,
     /// Settings of the state machine that have to be the same at every replica, by name. Replicas
@@ -119,8 +121,8 @@ impl Options {
         self
     }
 
-    /// Options with the defaults of the command: accelerated as far as possible, unkeyed, state in
-    /// `state_dir`.
+    /// Options with the defaults of the command: accelerated as far as possible, unkeyed, and with a
+    /// log in `state_dir`.
     #[must_use]
     pub fn new(replicas: Vec<SocketAddr>, index: ReplicaId, state_dir: PathBuf) -> Options {
         Options {
@@ -133,6 +135,7 @@ impl Options {
             client_keys: None,
             require_client_key: false,
             encrypt: false,
+            insecure: false,
             app: None,
             settings: Vec::new(),
             accelerate: Accelerate::Auto,
@@ -144,7 +147,7 @@ impl Options {
             backup_leases: false,
             declines_lease: false,
             may_lease: false,
-            durability: Durability::Memory,
+            durability: Durability::Disk,
             bootstrap: false,
             metrics: None,
             busy_poll: false,

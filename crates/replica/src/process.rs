@@ -616,8 +616,10 @@ impl<'m> Process<'m> {
             // A task that gets its answer may ask again, or another one for the first time.
             while let Ok((purpose, ask)) = self.questions.try_recv() {
                 let more = self.port.iter().flat_map(|port| port.metrics());
+                let report = self.linux.report(&self.driver, purpose);
+                let key = electrode_wire::ClientKey::of_group(self.driver.door().keys().own);
                 // The connection may be gone already.
-                let _ = ask.try_send((self.linux.report(&self.driver, purpose), more.collect()));
+                let _ = ask.try_send((report, more.collect(), key));
                 self.background.poll();
             }
         }

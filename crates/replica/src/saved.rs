@@ -233,7 +233,11 @@ fn begin_within(
     let begun = Instant::now();
     let until = begun + timeout;
     loop {
-        let answers = ask_group(addresses, ANSWERING);
+        let answers = ask_group(
+            addresses,
+            electrode_wire::ClientKey::of_group(key.key).as_ref(),
+            ANSWERING,
+        );
         let answers = answers.map_err(|error| SavedError::Group(error.into()))?;
         let has_waited = begun.elapsed() >= ELECTING.min(timeout / 2);
         match begin(&answers, key, replica, has_waited) {

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use electrode_wire::ClientKey;
 use smol::channel::{Receiver, Sender, bounded};
 use smol::{Async, LocalExecutor, Timer};
 
@@ -30,7 +31,10 @@ pub use machine::available_memory;
 const ANSWER: Duration = Duration::from_millis(300);
 
 /// A connection that waits for the report.
-pub type Ask = (Purpose, Sender<(StatusReport, Vec<Metric>)>);
+pub type Ask = (Purpose, Sender<Scrape>);
+
+/// The replica's report, its further metrics, and its key, with which the page requests the others' status.
+pub type Scrape = (StatusReport, Vec<Metric>, Option<ClientKey>);
 
 /// The use of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,12 +74,12 @@ impl Site {
     }
 
     async fn metrics(&self) -> String {
-        let (report, mut more) = self.scrape(Purpose::Monitoring).await;
+        let (report, mut more, _) = self.scrape(Purpose::Monitoring).await;
         more.extend(self.machine.metrics().await);
         render(&report, &more)
     }
 
-    async fn scrape(&self, purpose: Purpose) -> (StatusReport, Vec<Metric>) {
+    async fn scrape(&self, purpose: Purpose) -> Scrape {
         let (send, receive) = bounded(1);
         let _ = self.ask.send((purpose, send)).await;
         receive.recv().await.unwrap_or_default()
@@ -83,9 +87,9 @@ impl Site {
 
     /// What all replicas say.
     async fn group(&self) -> io::Result<Vec<Answer>> {
-        let own = self.report().await;
+        let (own, _, key) = self.scrape(Purpose::Monitoring).await;
         // The question waits for answers, which this thread has to do other work for.
-        smol::unblock(move || query::ask_members(&own, ANSWER)).await
+        smol::unblock(move || query::ask_members(&own, key.as_ref(), ANSWER)).await
     }
 
     /// Keeps what the group does, for the page. It runs as long as the replica.
@@ -103,8 +107,8 @@ impl Site {
 
     /// The status page.
     async fn html(&self) -> io::Result<String> {
-        let own = self.report().await;
-        let others = self.shards.ask(own.cluster.as_ref(), ANSWER);
+        let (own, _, key) = self.scrape(Purpose::Monitoring).await;
+        let others = self.shards.ask(own.cluster.as_ref(), key, ANSWER);
         let (answers, others) = smol::future::zip(self.group(), others).await;
         let history = self.history.borrow();
         Ok(page::render(&own, &answers?, &others, &history))

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use electrode_client::Resolver;
 use electrode_client::datagrams::Datagrams;
 use electrode_vr::{GroupId, Nonce};
-use electrode_wire::{Envelope, Key, Packet, decode, encode};
+use electrode_wire::{ClientKey, Envelope, Key, Packet, decode, encode};
 
 use crate::report::StatusReport;
 
@@ -54,9 +54,15 @@ const ROUNDS: u32 = 2;
 /// Asks all replicas. Returns one answer per address, in order. An address with port 0 stands for
 /// `replica none`, and has no answer.
 ///
+/// Without `key`, the reports of a group that encrypts have only [their public part](StatusReport::needs_key).
+///
 /// # Errors
 /// No socket can be opened.
-pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answer>> {
+pub fn ask(
+    addresses: &[SocketAddr],
+    key: Option<&ClientKey>,
+    patience: Duration,
+) -> io::Result<Vec<Answer>> {
     let listed = (0..)
         .zip(addresses)
         .filter(|(_, address)| address.port() != 0);
@@ -69,7 +75,7 @@ pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answe
         }
         return Ok(Vec::new());
     };
-    let mut socket = Datagrams::towards(*first)?;
+    let mut socket = Datagrams::towards(*first)?.with_status_key(key.cloned());
     let no_answer = format!("no reply in {} ms", patience.as_millis());
     let mut reports: Vec<_> = addresses.iter().map(|_| Err(no_answer.clone())).collect();
     for _ in 0..ROUNDS {
@@ -93,8 +99,12 @@ pub fn ask(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answe
 ///
 /// # Errors
 /// No socket can be opened.
-pub fn ask_group(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec<Answer>> {
-    let answers = ask(addresses, patience)?;
+pub fn ask_group(
+    addresses: &[SocketAddr],
+    key: Option<&ClientKey>,
+    patience: Duration,
+) -> io::Result<Vec<Answer>> {
+    let answers = ask(addresses, key, patience)?;
     let reports = answers.iter().filter_map(|it| it.report.as_ref().ok());
     // A member whose name doesn't resolve has no address either.
     let gaps = addresses.iter().any(|address| address.port() == 0);
@@ -113,7 +123,7 @@ pub fn ask_group(addresses: &[SocketAddr], patience: Duration) -> io::Result<Vec
             .find_map(|it| it.address.parse().ok())
             .unwrap_or(*listed);
     }
-    ask_at(members, patience)
+    ask_at(members, key, patience)
 }
 
 /// Completes the result of [`ask_group`]. While no replica reports the members, each one whose name
@@ -137,13 +147,21 @@ pub fn with_unresolved(mut answers: Vec<Answer>, resolver: &Resolver) -> Vec<Ans
 ///
 /// # Errors
 /// No socket can be opened.
-pub fn ask_members(report: &StatusReport, patience: Duration) -> io::Result<Vec<Answer>> {
-    ask_at(report.members(), patience)
+pub fn ask_members(
+    report: &StatusReport,
+    key: Option<&ClientKey>,
+    patience: Duration,
+) -> io::Result<Vec<Answer>> {
+    ask_at(report.members(), key, patience)
 }
 
-fn ask_at(members: Vec<(usize, SocketAddr, bool)>, patience: Duration) -> io::Result<Vec<Answer>> {
+fn ask_at(
+    members: Vec<(usize, SocketAddr, bool)>,
+    key: Option<&ClientKey>,
+    patience: Duration,
+) -> io::Result<Vec<Answer>> {
     let addresses: Vec<SocketAddr> = members.iter().map(|member| member.1).collect();
-    let mut answers = ask(&addresses, patience)?;
+    let mut answers = ask(&addresses, key, patience)?;
     for (answer, (index, _, votes)) in answers.iter_mut().zip(members) {
         (answer.index, answer.votes) = (index, votes);
     }
@@ -244,7 +262,7 @@ mod tests {
                 replica.send_to(&reply, from).unwrap();
             }
         });
-        let answers = ask(&addresses, Duration::from_millis(200)).unwrap();
+        let answers = ask(&addresses, None, Duration::from_millis(200)).unwrap();
         answering.join().unwrap();
         assert_eq!(answers[0].report.as_ref().unwrap().commit, 7);
         assert_eq!(

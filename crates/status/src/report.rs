@@ -1,5 +1,7 @@
 //! The report for `electrode status`: one JSON object in one datagram.
 
+mod public;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -12,6 +14,10 @@ pub(crate) const MAX_REPORT_BYTES: usize = 8 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StatusReport {
+    /// Whether the group encrypts, and the request had none of its keys. Then the report has only the members, their
+    /// shards and their health; all other fields are empty.
+    #[serde(default)]
+    pub needs_key: bool,
     /// The replica's index.
     pub index: u8,
     /// Its address in the configuration, resolved.

@@ -8,6 +8,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use electrode_wire::ClientKey;
 use smol::Timer;
 use smol::lock::Mutex;
 
@@ -31,7 +32,12 @@ const SHARDS_PER_SOCKET: usize = 8;
 pub(crate) struct Shards(Mutex<Option<(Instant, Rc<Replies>)>>);
 
 impl Shards {
-    pub(crate) async fn ask(&self, cluster: Option<&ClusterReport>, wait: Duration) -> Rc<Replies> {
+    pub(crate) async fn ask(
+        &self,
+        cluster: Option<&ClusterReport>,
+        key: Option<ClientKey>,
+        wait: Duration,
+    ) -> Rc<Replies> {
         let Some(cluster) = cluster else {
             return Rc::default();
         };
@@ -43,7 +49,10 @@ impl Shards {
             .filter(|shard| shard.shard != cluster.shard && !shard.addresses.is_empty());
         let others: Vec<ShardReport> = others.cloned().collect();
         let tasks: Vec<_> = (others.chunks(SHARDS_PER_SOCKET).map(<[_]>::to_vec))
-            .map(|shards| smol::unblock(move || ask_now(&shards, wait)))
+            .map(|shards| {
+                let key = key.clone();
+                smol::unblock(move || ask_now(&shards, key.as_ref(), wait))
+            })
             .collect();
         let (mut replies, deadline) = (Replies::new(), Instant::now() + TIMEOUT);
         for task in tasks {
@@ -59,14 +68,14 @@ impl Shards {
     }
 }
 
-fn ask_now(shards: &[ShardReport], wait: Duration) -> Replies {
+fn ask_now(shards: &[ShardReport], key: Option<&ClientKey>, wait: Duration) -> Replies {
     let resolve = |name: &str| name.to_socket_addrs().ok()?.next();
     let names = (shards.iter()).flat_map(|shard| shard.addresses.split_whitespace());
     let resolved: BTreeMap<&str, SocketAddr> = names
         .filter_map(|name| Some((name, resolve(name)?)))
         .collect();
     let addresses: Vec<SocketAddr> = resolved.values().copied().collect();
-    let Ok(answers) = query::ask(&addresses, wait) else {
+    let Ok(answers) = query::ask(&addresses, key, wait) else {
         return Replies::new();
     };
     let reports = answers.into_iter().map(|it| (it.address, it.report));

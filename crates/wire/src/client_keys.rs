@@ -13,7 +13,7 @@ use crate::cipher::{Cipher, is_encrypted};
 use crate::codec::{
     Cookie, DecodeError, Envelope, Question, ReplyView, decode_reply_by, read_reply, write_request,
 };
-use crate::header::Header;
+use crate::header::{Header, Kind};
 
 /// A client's name and its secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,9 +117,17 @@ impl ClientKey {
         self.protect(out);
     }
 
-    /// Signs an encoded request, and encrypts it if this key does that.
+    /// Signs an encoded request, and encrypts it if this key does that. A status request only gets a proof of the key.
     #[doc(hidden)]
     pub fn protect(&self, request: &mut Vec<u8>) {
+        if let Ok((header, _)) = Header::mut_from_prefix(request)
+            && header.kind == Kind::StatusRequest as u8
+        {
+            header.view = u64::from(self.id()).into();
+            header.op = status_proof(&self.key, header).into();
+            let check = check(&Key::UNKEYED, request);
+            return request[CHECK].copy_from_slice(&check.to_le_bytes());
+        }
         let Some(cipher) = &self.cipher else {
             return self.sign(request);
         };
@@ -163,6 +171,25 @@ impl ClientKey {
     pub fn key(&self) -> &Key {
         &self.key
     }
+}
+
+/// A replica takes a status request from anyone, so the request's check has no key. This MAC of its nonce and its cookie
+/// shows that the sender has one. The cookie ties it to the sender's address, for a few minutes.
+fn status_proof(key: &Key, header: &Header) -> u64 {
+    let words = [
+        *b"a status",
+        header.client.get().to_le_bytes(),
+        header.commit.get().to_le_bytes(),
+    ];
+    SipHasher24::new_with_key(&key.0).hash(words.as_flattened())
+}
+
+/// Whether a status request comes from a holder of a key. `key_of` finds a key by its number.
+pub fn proves_key<'a>(request: &[u8], key_of: impl FnOnce(u32) -> Option<&'a Key>) -> bool {
+    Header::ref_from_prefix(request).is_ok_and(|(header, _)| {
+        let key = u32::try_from(header.view.get()).ok().and_then(key_of);
+        key.is_some_and(|key| status_proof(key, header) == header.op.get())
+    })
 }
 
 /// Reads the reply to a request that had this key. `buffer` takes its cleartext.

@@ -18,7 +18,7 @@ pub mod slice;
 
 pub use check::{Key, KeyError, Keys, check, proof};
 pub use cipher::{Cipher, Salts};
-pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights, open_reply};
+pub use client_keys::{ClientKey, ClientKeyError, ClientKeys, Rights, open_reply, proves_key};
 pub use codec::{
     Cookie, DecodeError, Envelope, MAX_DATAGRAM, MAX_MESSAGE, MAX_RESULT, Packet, Question,
     ReplyRef, ReplyView, decode, decode_challenge, decode_reply, decode_reply_by, encode,

@@ -150,9 +150,15 @@ impl Options {
         }
     }
 
-    /// Replicas of that binary, with this value of `--accelerate`.
+    /// Replicas of that binary as in the paper, in memory mode and without a key, with this value of `--accelerate`.
     fn launch(&self, programs: &str) -> Result<Launch> {
+        self.launch_in("memory", programs)
+    }
+
+    /// The same with this value of `--durability`.
+    fn launch_in(&self, durability: &str, programs: &str) -> Result<Launch> {
         let launch = Launch::new(self.binary()?).accelerate(programs);
+        let launch = launch.with(&["--durability", durability, "--insecure"]);
         Ok(self
             .hook
             .iter()

@@ -123,6 +123,11 @@ impl Replicas {
         };
         let launch = self.group.launch_mut(index);
         launch.binary.clone_from(other.unwrap_or(&self.binary));
+        // The previous release lacks the flag, and needs none.
+        launch.arguments.retain(|word| word != "--insecure");
+        launch
+            .arguments
+            .extend(other.is_none().then(|| "--insecure".into()));
         start.programs.clone_into(&mut launch.accelerate);
         launch.clock_ahead_s = start.clock_ahead_s;
         self.group.start(index)?;

@@ -15,7 +15,9 @@ pub enum Setup {
     /// As in docs/operating/production.md.
     #[default]
     Production,
-    /// The same with a small memory limit that is nearly reached, under `noeviction`.
+    /// The same with both of that page's choices for speed: adaptive durability and read leases.
+    Fast,
+    /// Production with a small memory limit that is nearly reached, under `noeviction`.
     Full,
     /// The same under `volatile-lru`.
     FullVolatile,
@@ -31,8 +33,9 @@ pub enum Setup {
     Trial,
 }
 
-const NAMES: [(Setup, &str); 8] = [
+const NAMES: [(Setup, &str); 9] = [
     (Setup::Production, "production"),
+    (Setup::Fast, "fast"),
     (Setup::Full, "full"),
     (Setup::FullVolatile, "full-volatile"),
     (Setup::Shards, "shards"),

@@ -64,7 +64,7 @@ impl TestGroup {
     }
 
     /// A group with a namespace for each replica and one for the clients. No replica runs yet.
-    /// Without root the test is reported as skipped.
+    /// They get `--insecure`. Without root the test is reported as skipped.
     #[must_use]
     pub fn in_namespaces(
         replicas: usize,
@@ -73,7 +73,8 @@ impl TestGroup {
         launch: &Launch,
     ) -> Option<TestGroup> {
         let lab = root_or_skip("a group in namespaces").then(|| must(Lab::new("test")))?;
-        Some(TestGroup::new(lab, replicas, ipv6, options, launch))
+        let launch = launch.clone().with(&["--insecure"]);
+        Some(TestGroup::new(lab, replicas, ipv6, options, &launch))
     }
 
     fn new(lab: Lab, count: usize, ipv6: bool, options: HostOptions, launch: &Launch) -> TestGroup {

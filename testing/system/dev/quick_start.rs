@@ -84,5 +84,5 @@ fn the_commands_print_what_the_page_shows() {
         wait_until(shown, || shows(&dev.output(), shown));
     }
     assert_eq!(dev.stop(Signal::SIGINT), Some(0));
-    assert!(clone.path().join("target/dev/config.txt").exists());
+    assert!(clone.path().join("electrode-dev/config.txt").exists());
 }

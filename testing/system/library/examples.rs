@@ -47,7 +47,7 @@ impl Drop for Process {
 }
 
 /// Cargo builds the examples with the tests of a package, unless only some tests are asked for.
-fn path_of(example: &str) -> PathBuf {
+pub(crate) fn path_of(example: &str) -> PathBuf {
     let command = PathBuf::from(env!("CARGO_BIN_EXE_electrode"));
     let path = command.with_file_name("examples").join(example);
     assert!(

@@ -37,7 +37,7 @@ pub(crate) fn follow_on(
     variables: &[(&str, &str)],
 ) -> Followed {
     // The page tells the reader to start a replica "with its usual flags".
-    let usual = setup::flags(None, &[DISK[0].into()]).join(" ");
+    let usual = setup::flags(None, &[]).join(" ");
     let commands = manual::blocks(page, heading)[0]
         .replace("electrode replica ", &format!("electrode replica {usual} "));
     let log = directory(group).join("recipe.log");

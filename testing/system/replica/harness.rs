@@ -114,6 +114,7 @@ impl Group {
         let index_id = ReplicaId(u8::try_from(index).unwrap());
         Options {
             keys: self.key.into(),
+            insecure: true,
             accelerate: Accelerate::None,
             durability: self.durability,
             limits: Limits {

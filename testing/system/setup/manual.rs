@@ -45,11 +45,10 @@ pub(crate) fn shell(commands: &str, directory: &Path) -> Command {
 }
 
 /// The flags of a replica, each as `--name` or `--name=value`.
-pub(super) fn flags(limit_mib: u64) -> Vec<String> {
+pub(super) fn flags() -> Vec<String> {
     let block = &blocks("production.md", "With systemd")[1];
     let (_, rest) = block.split_once("ELECTRODE_OPTIONS=--").expect(block);
-    let options = rest.split('"').next().unwrap().replace("\\\n", " ");
-    let options = replaced(&options, "$LIMIT", &limit_mib.to_string());
+    let options = rest.split('"').next().unwrap();
     options
         .split(" --")
         .map(|flag| format!("--{}", flag.trim().replace(' ', "=")))
@@ -68,17 +67,13 @@ pub(super) fn make_files(group: &TestGroup) {
     for directory in [&made(""), &installed] {
         fs::create_dir(directory).unwrap();
     }
-    let hosts: Vec<_> = group
-        .hosts
-        .iter()
-        .map(|host| format!("IP:{}", host.ip()))
-        .collect();
+    let hosts = Vec::from_iter(group.addresses.iter().map(ToString::to_string));
     let block = &blocks("production.md", "With systemd")[0];
     let block = replaced(block, "dpkg --install electrode_*.deb\n", "");
     let block = replaced(
         &block,
-        "IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3",
-        &hosts.join(","),
+        "10.0.0.1 10.0.0.2 10.0.0.3",
+        &format!("'{}'", hosts.join("' '")),
     );
     let output = shell(&block, &made("")).output().unwrap();
     assert!(output.status.success(), "{output:?}");

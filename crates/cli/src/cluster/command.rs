@@ -42,8 +42,8 @@ pub(crate) struct Command {
     #[argh(option)]
     config: Option<PathBuf>,
 
-    /// the file with the groups' secret key (default: $CREDENTIALS_DIRECTORY/group-key if it exists,
-    /// otherwise none)
+    /// the file with the groups' secret key (default: $CREDENTIALS_DIRECTORY/group-key,
+    /// then with `encrypt` the file group-key beside the configuration)
     #[argh(option)]
     group_key_file: Option<PathBuf>,
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use electrode::Config;
 use electrode_config::{with_machines, with_shards};
 use electrode_replica::ClusterReport;
+use electrode_replica::key_files::status_key;
 use electrode_replica::query::{Answer, Health};
 use electrode_store::cluster::Shard;
 
@@ -86,7 +87,7 @@ fn idle(config: &Config, report: &ClusterReport, timeout: Duration) -> BTreeMap<
 pub(crate) fn ask(config: &Config, timeout: Duration) -> Vec<Answer> {
     let addresses = config.resolve_known().ok();
     addresses
-        .and_then(|(addresses, _)| ask_group(&addresses, timeout).ok())
+        .and_then(|(addresses, _)| ask_group(&addresses, status_key(config).as_ref(), timeout).ok())
         .unwrap_or_default()
 }
 

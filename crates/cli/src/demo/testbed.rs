@@ -55,6 +55,8 @@ impl Testbed {
         arguments: &[&str],
     ) -> Result<Group> {
         let launch = Launch::new(&self.binary).accelerate(accelerate);
+        // As in the paper. The namespaces lead nowhere else.
+        let launch = launch.with(&["--durability", "memory", "--insecure"]);
         let launch = launch.with(arguments).with(&["--hook", &self.hook]);
         let (directory, hosts) = (self.lab.scratch().join(name), &self.hosts[..replicas]);
         Ok(Group::new(&directory, hosts, &self.client, false, &launch)?)

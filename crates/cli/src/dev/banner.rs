@@ -1,12 +1,13 @@
 //! What `dev` prints when its group is ready.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use electrode_local::Group;
 
 use super::REPLICAS;
 use super::forward::Ports;
+use crate::output::quoted;
 
 /// `groups` are the groups with their primaries.
 pub(super) fn text(
@@ -88,14 +89,4 @@ pub(super) fn text(
 fn in_path(command: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
     env::split_paths(&path).find_map(|directory| directory.join(command).canonicalize().ok())
-}
-
-/// A path as one word of a shell.
-fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_safe = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
-    if text.chars().all(is_safe) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -1,4 +1,4 @@
-//! `--data-dir`: a directory that one `dev` uses at a time.
+//! The data directory, which one `dev` uses at a time.
 
 use std::fs::{self, File, TryLockError};
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,21 +19,22 @@ pub(super) struct DataDir {
 impl DataDir {
     /// Creates the directory if it is missing.
     pub(super) fn open(path: &Path) -> Result<DataDir> {
-        let flag = format!("--data-dir {}", path.display());
-        fs::create_dir_all(path).context(flag.clone())?;
+        let flag = format!("the data directory {}", path.display());
+        fs::create_dir_all(path)
+            .with_context(|| format!("{flag} can't be created: use --data-dir or --temporary"))?;
         // The printed commands have to work in any directory.
         let path = path.canonicalize().context(flag.clone())?;
         let mut entries = fs::read_dir(&path).context(flag.clone())?.flatten();
         if entries.any(|entry| entry.file_name() != "lost+found") && !path.join(LOCK).exists() {
             bail!(
-                "{flag} has files that `electrode dev` didn't write: name an empty or new directory"
+                "{flag} has files that `electrode dev` didn't write: name an empty or new directory with --data-dir"
             );
         }
         let lock = File::create(path.join(LOCK)).context(flag.clone())?;
         match lock.try_lock() {
             Ok(()) => Ok(DataDir { path, _lock: lock }),
             Err(TryLockError::WouldBlock) => bail!(
-                "{flag} is in use by another `electrode dev`: stop that, or name another directory"
+                "{flag} is in use by another `electrode dev`: stop that, or use --data-dir or --temporary"
             ),
             Err(TryLockError::Error(error)) => Err(error).context(flag),
         }

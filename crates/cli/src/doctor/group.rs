@@ -23,7 +23,11 @@ fn examine_shards(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
     let (shards, mut findings) = (covered(&group.load()?), Vec::<Finding>::new());
     for (name, config) in &shards {
         let resolver = Resolver::new(config)?;
-        let answers = ask_group(&resolver.addresses(), TIMEOUT)?;
+        let answers = ask_group(
+            &resolver.addresses(),
+            group.key().unwrap_or_default().as_ref(),
+            TIMEOUT,
+        )?;
         let found = [
             resolver.failures().iter().map(unresolved_name).collect(),
             vec![native_port(&answers)],

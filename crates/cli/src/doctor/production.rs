@@ -25,13 +25,23 @@ pub(super) fn examine(
         return Vec::from_iter((shards > 1).then(|| replicas(answers.len(), &reports)));
     }
     let mut findings = vec![replicas(answers.len(), &reports)];
+    if reports.iter().any(|report| report.needs_key) {
+        let unchecked = Finding::note(
+            "settings",
+            "not checked: the group shows them only with its key",
+        );
+        findings.push(
+            unchecked.remedy("run as a user who can read group-key, or give --group-key-file"),
+        );
+        return findings;
+    }
     findings.extend(RULES.iter().map(|rule| rule.examine(&reports)));
     findings.extend(mixed_durability(&reports));
     findings.extend(io_threads(&reports, shards as u64));
     if reports.iter().all(|report| report.app == "kv") {
         // A request without the key would count as an attack.
         let lacks_key =
-            group.group_key_file.is_none() && reports.iter().any(|report| !report.keys.is_empty());
+            config.key_file.is_none() && reports.iter().any(|report| !report.keys.is_empty());
         let of_store = match lacks_key {
             true => Err(anyhow::anyhow!(
                 "give the group's key with --group-key-file"
@@ -58,28 +68,20 @@ struct Rule {
     remedy: &'static str,
 }
 
-const RULES: [Rule; 4] = [
+const RULES: [Rule; 3] = [
     Rule {
         subject: "durability",
         holds: |report| report.durability != "memory",
         good: "the log is on disk",
         bad: "writes are only in memory",
-        remedy: "restart with --durability adaptive, one replica at a time; or with --durability disk, if a power cut of all machines \
-                 at once must not cost the last 100 ms",
-    },
-    Rule {
-        subject: "read leases",
-        holds: |report| report.read_leases,
-        good: "the primary answers reads by itself",
-        bad: "each read waits for the backups",
-        remedy: "electrode config set read-leases yes; for another app than kv, restart with --read-leases",
+        remedy: "restart without --durability memory, one replica at a time",
     },
     Rule {
         subject: "group key",
         holds: |report| !report.keys.is_empty(),
         good: "messages are authenticated",
         bad: "anyone can change the members or take a backup",
-        remedy: "start all replicas with --group-key-file",
+        remedy: "stop all replicas, run `electrode init` beside the configuration, and copy its key to the other machines",
     },
     Rule {
         subject: "encryption",

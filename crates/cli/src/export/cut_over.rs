@@ -10,7 +10,7 @@ use electrode_store::settings::READ_ONLY;
 
 use super::Export;
 use crate::admin_request::{Failure, Group, finish, random};
-use crate::settings;
+use crate::{password, settings};
 
 const UNDO: &str = "`electrode config set read-only no`";
 
@@ -24,8 +24,14 @@ fn cut_over(arguments: &Export) -> Result<String> {
         "--cut-over writes no file: leave out --output and --valkey"
     );
     let timeout = arguments.timeout.0;
+    password::hide_in_urls()?;
+    let password = arguments
+        .password_file
+        .as_deref()
+        .map(password::read)
+        .transpose()?;
     let source = |url: &String| {
-        let server = Server::parse(url)?.filter(|it| it.database.is_none());
+        let server = Server::parse(url, password.as_deref())?.filter(|it| it.database.is_none());
         let server =
             server.context("--cut-over: expected redis[s]://[user:password@]host[:port]")?;
         let load = || TlsClient::load(arguments.cacert.as_deref(), arguments.cert.as_deref());

@@ -93,7 +93,7 @@ impl Groups {
         for ((name, group, epoch), address) in self.0.iter_mut().zip(addresses) {
             loop {
                 *epoch = group.members(ANSWER)?;
-                let answer = ask(&[address.parse()?], ANSWER)?.pop();
+                let answer = ask(&[address.parse()?], None, ANSWER)?.pop();
                 let why = match answer.and_then(|it| it.report.ok()) {
                     _ if !is_listed(epoch, &address) => "the old replica keeps its place: stop it",
                     Some(report) if report.is_ready() => break,

@@ -37,28 +37,18 @@ fn content(credential: &Path) -> Content {
     }
 }
 
-pub(crate) fn directory() -> Option<PathBuf> {
+pub(super) fn directory() -> Option<PathBuf> {
     std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from)
 }
 
-/// A credential's file. One that can't be examined counts as present, so that reading it fails.
-fn file_in(directory: Option<&Path>, name: &str) -> Option<PathBuf> {
-    Some(directory?.join(name)).filter(|file| file.try_exists().unwrap_or(true))
-}
-
-/// A credential's file, whatever it holds.
+/// A credential's file, whatever it holds. One that can't be examined counts as present, so that reading it fails.
 pub(super) fn file(name: &str) -> Option<PathBuf> {
-    file_in(directory().as_deref(), name)
-}
-
-/// A credential's file, if it holds a secret.
-pub(super) fn secret_in(directory: Option<&Path>, name: &str) -> Option<PathBuf> {
-    file_in(directory, name).filter(|file| content(file) == Content::Secret)
+    Some(directory()?.join(name)).filter(|file| file.try_exists().unwrap_or(true))
 }
 
 /// The file that a flag names, or else a credential that holds a secret.
 pub(super) fn named_or_secret(named: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
-    let of_unit = || secret_in(directory().as_deref(), name);
+    let of_unit = || file(name).filter(|file| content(file) == Content::Secret);
     named.clone().or_else(of_unit)
 }
 

@@ -145,6 +145,8 @@ impl ServerOptions {
         let settings = Settings {
             given: settings::given(quota.bytes(), quota.policy, arguments.other_flags()),
             settled: recorded.map(|flags| flags.last),
+            // A client's certificate is a secret too.
+            is_protected: !arguments.insecure && arguments.resp_tls_clients.is_none(),
             on_disk: arguments.durability != super::Mode::Memory,
             syncs_late: arguments.durability == super::Mode::Adaptive,
             timeout: defaults.timeout * arguments.timeout_factor.into(),

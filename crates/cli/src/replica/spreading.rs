@@ -71,7 +71,7 @@ fn take_lead(
     {
         return Ok(false);
     }
-    let answers = ask_group(&addresses, timeout)?;
+    let answers = ask_group(&addresses, None, timeout)?;
     let report = answers
         .iter()
         .filter_map(|it| it.report.as_ref().ok())

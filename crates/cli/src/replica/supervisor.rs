@@ -11,7 +11,6 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use electrode::Config;
 use electrode_config::with_shards;
 use electrode_replica::notify_manager;
 use nix::sys::prctl::set_pdeathsig;
@@ -23,7 +22,7 @@ use super::log::Words;
 use super::shard_count::{Outlook, look};
 use super::shard_set::{Forming, Runner, Shard, ShardSet};
 use super::{Mode, Replica, directories, shards};
-use crate::arguments::{USAGE, config_path};
+use crate::arguments::USAGE;
 use crate::signals::effects::{self, Effect, Receiver};
 use crate::supervised::{POLL, Process, Supervised};
 
@@ -158,10 +157,6 @@ pub(super) fn look_timeout(arguments: &Replica) -> Duration {
     LOOK * u32::from(arguments.timeout_factor).isqrt()
 }
 
-fn load(arguments: &Replica) -> Result<Config> {
-    Ok(Config::load(config_path(arguments.config.clone()))?)
-}
-
 pub(super) fn run(arguments: &Replica, count: u16, words: &Words) -> ExitCode {
     let ended = Supervisor::new(arguments, count).and_then(|it| it.run(words));
     let code = ended.unwrap_or_else(|error| {
@@ -204,12 +199,12 @@ impl Supervisor<'_> {
             self.look_at = Instant::now() + LOOK;
             if let Ok(Some(outlook)) = thread.join() {
                 self.set.follow(outlook, |number| {
-                    shards::check_ports(arguments, &load(arguments)?, number + 1)?;
+                    shards::check_ports(arguments, &arguments.load_config()?, number + 1)?;
                     Processes::new(directory, number)
                 })?;
             }
         } else if self.looking.is_none() && self.look_at <= Instant::now() {
-            let file = with_shards(&load(arguments)?, self.given)?;
+            let file = with_shards(&arguments.load_config()?, self.given)?;
             let (machine, timeout) = (arguments.state_dir(), look_timeout(arguments));
             self.looking =
                 Some(thread::Builder::new().spawn(move || look(&file, &machine, timeout))?);
@@ -287,7 +282,11 @@ impl Supervisor<'_> {
         for shard in &mut self.set.shards {
             shard.runner.supervised.due.get_or_insert_with(Instant::now);
         }
-        match load(self.arguments).and_then(|config| shards::count(self.arguments, &config)) {
+        match self
+            .arguments
+            .load_config()
+            .and_then(|config| shards::count(self.arguments, &config))
+        {
             Ok(count) => self.given = count.unwrap_or(self.given),
             Err(error) => tracing::error!("{error:#}; no shard is added"),
         }

@@ -60,7 +60,12 @@ pub(crate) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> Strin
 
 /// Lists the replicas' releases if they differ.
 fn releases(answers: &[Answer], text: &mut String) {
-    let reports = || answers.iter().filter_map(|it| it.report.as_ref().ok());
+    let reports = || {
+        answers
+            .iter()
+            .filter_map(|it| it.report.as_ref().ok())
+            .filter(|report| !report.needs_key)
+    };
     if reports()
         .zip(reports().skip(1))
         .any(|(a, b)| a.version != b.version)
@@ -87,10 +92,10 @@ fn row(answer: &Answer, health: &Health) -> [String; HEAD.len()] {
                 0 => report.view.to_string(),
                 epoch => format!("{} of epoch {epoch}", report.view),
             },
-            report.op.to_string(),
-            report.commit.to_string(),
-            health.behind(report).to_string(),
-            accelerated(&report.accelerated),
+            private(report, report.op.to_string()),
+            private(report, report.commit.to_string()),
+            private(report, health.behind(report).to_string()),
+            private(report, accelerated(&report.accelerated)),
         ],
         Err(why) => {
             let nothing = || "-".to_owned();
@@ -108,6 +113,11 @@ fn row(answer: &Answer, health: &Health) -> [String; HEAD.len()] {
             ]
         }
     }
+}
+
+/// A cell that a report without a key lacks.
+fn private(report: &StatusReport, cell: String) -> String {
+    if report.needs_key { "-".into() } else { cell }
 }
 
 /// Its role in the view, or that it doesn't vote.
@@ -163,6 +173,10 @@ fn details(index: usize, report: &StatusReport) -> Vec<String> {
             "reports being replica {}: is its configuration different?",
             report.index
         ));
+    }
+    if report.needs_key {
+        lines.push("shows more only with its key: run as a user who can read group-key, or give --group-key-file".into());
+        return lines;
     }
     if let Some(reason) = &report.reason {
         lines.push(format!("{}: {reason}", report.status));

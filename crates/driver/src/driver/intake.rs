@@ -85,12 +85,14 @@ impl Driver<'_> {
                 self.begin_to_encrypt(system);
             }
             match received {
-                Ok(Received::StatusRequest { nonce, source }) => {
-                    match system.answer_status(self, nonce) {
-                        Ok(answer) => system.answer(&mut self.door, source, answer),
-                        Err(refusal) => system.refused(index, refusal),
-                    }
-                }
+                Ok(Received::StatusRequest {
+                    nonce,
+                    source,
+                    sees_all,
+                }) => match system.answer_status(self, nonce, sees_all) {
+                    Ok(answer) => system.answer(&mut self.door, source, answer),
+                    Err(refusal) => system.refused(index, refusal),
+                },
                 Ok(Received::Unproven { source, message }) => {
                     self.counts.challenges += 1;
                     system.answer(&mut self.door, source, message);

@@ -342,6 +342,13 @@ impl Group {
     }
 }
 
+/// The state goes with the directory, so no replica needs to hand over or save anything.
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.running.iter().for_each(|running| running.stop.stop());
+    }
+}
+
 /// The role of each replica.
 impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

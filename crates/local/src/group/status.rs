@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use electrode_replica::key_files::{ClientKey, KEY_FILE, read_client_key};
 use electrode_replica::{StatusReport, query};
 
 use crate::{Group, LabError};
@@ -40,12 +41,35 @@ impl Group {
     /// # Errors
     /// The client's host has no socket.
     pub fn reports(&self, replicas: &[usize]) -> Result<Vec<Option<StatusReport>>, LabError> {
-        let addresses: Vec<SocketAddr> = replicas.iter().map(|at| self.addresses[*at]).collect();
-        let replies = self
-            .client
-            .in_namespace(|| query::ask(&addresses, TIMEOUT))?;
-        let replies = replies.map_err(LabError::io("requesting the replicas' status"))?;
-        Ok(replies.into_iter().map(|it| it.report.ok()).collect())
+        let keys = Vec::from_iter(replicas.iter().map(|replica| self.key(*replica)));
+        let mut reports = Vec::new();
+        for same in Vec::from_iter(replicas.iter().zip(&keys)).chunk_by(|one, next| one.1 == next.1)
+        {
+            let addresses: Vec<SocketAddr> =
+                same.iter().map(|(at, _)| self.addresses[**at]).collect();
+            let ask = || query::ask(&addresses, same[0].1.as_ref(), TIMEOUT);
+            let replies = self.client.in_namespace(ask)?;
+            let replies = replies.map_err(LabError::io("requesting the replicas' status"))?;
+            reports.extend(replies.into_iter().map(|reply| reply.report.ok()));
+        }
+        Ok(reports)
+    }
+
+    /// The group key of a replica: that of its flag, of its credentials, or beside the configuration.
+    fn key(&self, replica: usize) -> Option<ClientKey> {
+        let launch = self.launch(replica);
+        let words = launch.arguments.iter().flat_map(|word| word.splitn(2, '='));
+        let named = words.skip_while(|word| *word != "--group-key-file").nth(1);
+        let credentials =
+            (launch.environment.iter()).filter(|(name, _)| *name == "CREDENTIALS_DIRECTORY");
+        let found = credentials.map(|(_, directory)| directory.join(KEY_FILE));
+        let beside = self.config().with_file_name(KEY_FILE);
+        let mut files = named
+            .map(Into::into)
+            .into_iter()
+            .chain(found)
+            .chain([beside]);
+        files.find_map(|file| read_client_key(&file).ok())
     }
 
     /// Waits until all [live](Group::live) replicas reply and their reports meet the condition.

@@ -69,7 +69,7 @@ impl Connection {
         self.subscriptions.are_announced = matches!(outcome, Outcome::Executed { .. });
         let mut has_failed = false;
         for words in calls.iter().map(Call::words) {
-            let error = match self.permit(command, &words) {
+            let error = match self.permit(service, command, &words) {
                 Err(error) => error,
                 Ok(())
                     if self.subscriptions.are_announced
@@ -98,7 +98,7 @@ impl Connection {
         command: &'static Command,
         words: &[&[u8]],
     ) {
-        match self.permit(command, words) {
+        match self.permit(service, command, words) {
             Ok(()) => self.run(service, command, words),
             Err(error) => self.say(&Answer::Error(&error)),
         }

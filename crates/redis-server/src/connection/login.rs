@@ -13,17 +13,25 @@ use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::acl::{DEFAULT_USER, User};
 
 pub(super) const NO_LOGIN: &str = "NOAUTH Authentication required.";
+const PROTECTED: &str = "DENIED Electrode is running in protected mode: without a password it serves only loopback \
+    clients. Log in as a user with a password (`electrode users set` adds one), or start the replicas with --insecure";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 impl Connection {
     /// Whether the user may run the command with these words; if not, the error.
-    pub(super) fn permit(&self, command: &Command, words: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn permit(
+        &self,
+        service: &Service,
+        command: &Command,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let is_guarded = self.client.is_sentinel && command.name == "sentinel";
         if command.flags.contains(Flags::NO_AUTH) && !is_guarded {
             return Ok(());
         }
         let Some(user) = &self.user else {
-            return Err(NO_LOGIN.to_owned());
+            let is_denied = service.denies(&self.client);
+            return Err(if is_denied { PROTECTED } else { NO_LOGIN }.to_owned());
         };
         user.permit(command, words)
     }
@@ -46,7 +54,21 @@ impl Connection {
     /// Becomes the user that needs no password, if there is one.
     pub(super) fn become_initial_user(&mut self, service: &mut Service) {
         let user = service.users_of(&self.client).initial();
+        let user = user.filter(|_| !service.denies(&self.client));
         self.become_user(service, user);
+    }
+
+    fn authenticate(
+        &self,
+        service: &Service,
+        name: &[u8],
+        password: &[u8],
+    ) -> Result<Arc<User>, String> {
+        if name == DEFAULT_USER.as_bytes() && service.denies(&self.client) {
+            return Err(PROTECTED.into());
+        }
+        let user = service.users_of(&self.client).authenticate(name, password);
+        Ok(user.ok_or(WRONG_PASSWORD)?)
     }
 
     pub(super) fn speak(&mut self, service: &mut Service, protocol: Protocol) {
@@ -69,8 +91,8 @@ impl Connection {
             [_, name, password] => (name, password),
             _ => return Err("ERR syntax error".into()),
         };
-        let user = service.users_of(&self.client).authenticate(name, password);
-        self.become_user(service, Some(user.ok_or(WRONG_PASSWORD)?));
+        let user = self.authenticate(service, name, password)?;
+        self.become_user(service, Some(user));
         self.say(&Answer::Status("OK"));
         Ok(())
     }
@@ -89,8 +111,7 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    let found = service.users_of(&self.client).authenticate(name, password);
-                    user = Some(found.ok_or(WRONG_PASSWORD)?);
+                    user = Some(self.authenticate(service, name, password)?);
                     rest
                 }
                 [_, name, ref rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {
@@ -104,6 +125,9 @@ impl Connection {
             };
         }
         if user.is_none() && self.user.is_none() {
+            if service.denies(&self.client) {
+                return Err(PROTECTED.into());
+            }
             return Err(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
                  HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client \

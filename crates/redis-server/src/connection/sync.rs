@@ -74,7 +74,7 @@ impl Connection {
     ) {
         let words = call.words();
         let started = match outcome {
-            Outcome::Executed { .. } => self.permit(command, &words),
+            Outcome::Executed { .. } => self.permit(service, command, &words),
             _ => Err(outcome.error(false)),
         };
         let started = started.and_then(|()| match words[..] {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
 use electrode_store::cluster::Shard;
@@ -37,6 +37,8 @@ struct Pipe {
     is_closed: bool,
 }
 
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
 /// The client's end of a connection. Dropping it hangs up.
 #[derive(Debug)]
 pub struct Stream {
@@ -48,21 +50,30 @@ impl Sockets {
     /// Opens a connection that holds so many bytes which the client hasn't read.
     #[must_use]
     pub fn connect(&self, capacity: usize) -> Stream {
-        self.open(capacity, 6379, Readiness::Opened)
+        self.open(capacity, (LOOPBACK, 6379), Readiness::Opened)
+    }
+
+    /// Opens a connection from this host.
+    #[must_use]
+    pub fn connect_from(&self, host: IpAddr) -> Stream {
+        self.open(usize::MAX, (host, 6379), Readiness::Opened)
     }
 
     /// Opens a connection to the Sentinel port.
     #[must_use]
     pub fn connect_to_sentinel(&self) -> Stream {
-        self.open(usize::MAX, 26379, Readiness::OpenedSentinel)
+        self.open(usize::MAX, (LOOPBACK, 26379), Readiness::OpenedSentinel)
     }
 
-    fn open(&self, capacity: usize, port: u16, opened: fn([SocketAddr; 2]) -> Readiness) -> Stream {
+    fn open(
+        &self,
+        capacity: usize,
+        (from, port): (IpAddr, u16),
+        opened: fn([SocketAddr; 2]) -> Readiness,
+    ) -> Stream {
         let shared = &mut *self.0.borrow_mut();
         shared.last_id += 1;
-        let (id, address) = (shared.last_id, |port| {
-            SocketAddr::from(([127, 0, 0, 1], port))
-        });
+        let id = shared.last_id;
         let is_closed = shared.has_ended;
         shared.pipes.insert(
             id,
@@ -74,7 +85,7 @@ impl Sockets {
         );
         shared
             .ready
-            .push_back((id, opened([address(5000), address(port)])));
+            .push_back((id, opened([(from, 5000).into(), (LOOPBACK, port).into()])));
         Stream {
             sockets: self.clone(),
             id,

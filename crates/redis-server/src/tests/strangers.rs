@@ -30,3 +30,25 @@ fn no_http_request_runs_its_body() {
         }
     }
 }
+
+#[test]
+fn without_a_password_only_loopback_clients_are_served() {
+    let mut lab = Lab::new("user default on nopass ~* +@all\nuser web on >secret ~* +@all");
+    for host in ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"] {
+        let local = lab.sockets.connect_from(host.parse().unwrap());
+        assert_eq!(lab.say(&local, b"set k v\r\nquit\r\n"), "+OK +OK (closed)");
+    }
+    for host in ["192.0.2.1", "2001:db8::1", "::ffff:192.0.2.1"] {
+        let other = lab.sockets.connect_from(host.parse().unwrap());
+        for login in ["auth default any", "hello 3", "hello 3 auth default any"] {
+            let replies = lab.say(&other, format!("{login}\r\nget k\r\n").as_bytes());
+            assert_eq!(replies.matches("-DENIED").count(), 2, "{replies}");
+        }
+        assert_eq!(
+            lab.say(&other, b"auth web secret\r\nget k\r\n"),
+            "+OK $1 v "
+        );
+        let replies = lab.say(&other, b"reset\r\nget k\r\nquit\r\n");
+        assert!(replies.starts_with("+RESET -DENIED"), "{replies}");
+    }
+}

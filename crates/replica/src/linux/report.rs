@@ -38,6 +38,7 @@ impl Linux {
         &mut self,
         driver: &Driver<'_>,
         nonce: Nonce,
+        sees_all: bool,
     ) -> Result<Vec<u8>, Refusal> {
         let (began, answered) = &mut self.status;
         if driver.now() >= began.plus(1000 * MS) {
@@ -47,9 +48,14 @@ impl Linux {
         if *answered > PER_SECOND {
             return Err(Refusal::TooOften);
         }
+        let report = if sees_all {
+            self.report(driver, Purpose::Status)
+        } else {
+            self.report(driver, Purpose::Monitoring).public_part()
+        };
         let packet = Packet::StatusReply {
             nonce,
-            body: self.report(driver, Purpose::Status).into_datagram(),
+            body: report.into_datagram(),
         };
         let envelope = driver.door().envelope(0);
         let mut out = Vec::new();
@@ -121,7 +127,7 @@ impl Linux {
             (accelerated.writes, accelerated.reads) = (false, false);
         }
         let space = self.journal.as_ref().and_then(|it| it.room()?.filesystem());
-        // Anyone may ask for the status.
+        // Anyone who captures packets can read the status.
         let shown = |Digest(digest)| match door.encryption() {
             Encryption::Off => format!("{digest:016x}"),
             _ => format!("{:016x}", door.keys().own.conceal(core.commit.0, digest)),

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use electrode_client::EncryptionError;
+use electrode_driver::NOWHERE;
 use electrode_wire::cipher::IS_BUILT;
 use electrode_wire::{ClientKeys, Key};
 
@@ -15,15 +16,28 @@ use crate::{Options, key_files};
 pub const OPEN_PORT: &str = "Redis clients need a password, but anyone can read and write all data at the native \
     port; close it with a group key and --require-client-key";
 
-/// Refuses settings that would protect nothing.
+/// Refuses settings that would protect nothing, and a port that other machines could use without a key.
 pub(super) fn check(options: &Options) -> Result<(), RunError> {
     if options.encrypt && !IS_BUILT {
         return Err(EncryptionError::NotBuilt.into());
     }
-    match options.keys.own == Key::UNKEYED {
-        true if options.encrypt => Err(RunError::NoGroupKey("`encrypt` in the configuration")),
-        true if options.require_client_key => Err(RunError::NoGroupKey("requiring a client key")),
-        _ => Ok(()),
+    let has_key = options.keys.own != Key::UNKEYED;
+    if options.encrypt && !has_key {
+        return Err(RunError::NoGroupKey("`encrypt` in the configuration"));
+    }
+    if options.require_client_key && !has_key {
+        return Err(RunError::NoGroupKey("requiring a client key"));
+    }
+    if options.encrypt || options.require_client_key || options.insecure {
+        return Ok(());
+    }
+    let mut members = options
+        .replicas
+        .iter()
+        .filter(|address| **address != NOWHERE);
+    match members.find(|address| !address.ip().to_canonical().is_loopback()) {
+        Some(address) => Err(RunError::OpenPort(*address)),
+        None => Ok(()),
     }
 }
 

@@ -168,7 +168,7 @@ impl Others {
             let group = format!("{group:016x}");
             let mut timeout = ANSWER;
             while !theirs.stop.load(Ordering::Relaxed) {
-                match query::ask(&addresses, timeout) {
+                match query::ask(&addresses, None, timeout) {
                     Ok(answers) => {
                         let reports = answers
                             .iter()

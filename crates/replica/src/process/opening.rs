@@ -194,7 +194,7 @@ pub(super) fn log_risk(durability: Durability, members: Members) {
     if durability == Durability::Memory {
         tracing::info!(
             "memory mode: the state is saved at an orderly stop only. If more than {} of the {} voters crash or lose power at \
-             once, all data is lost; --durability disk prevents that",
+             once, all data is lost; disk mode, the default, prevents that",
             members.faults(),
             members.count()
         );

@@ -122,7 +122,7 @@ impl Hosts {
         let configure = format!(r#"printf %s {} >"$dir/config.txt""#, quoted(&config));
         self.client.run(&configure)?;
         let replica = format!(
-            r#"{} replica --config "$dir/config.txt" --state-dir "$dir/state" --app {} --accelerate {} --hook {} {}"#,
+            r#"{} replica --config "$dir/config.txt" --state-dir "$dir/state" --durability memory --insecure --app {} --accelerate {} --hook {} {}"#,
             self.electrode,
             if setting.op == "echo" { "null" } else { "kv" },
             PROGRAMS[setting.programs].1,

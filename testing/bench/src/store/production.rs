@@ -192,7 +192,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     Ok(Table {
         setting: format!(
-            "the flags of production.md, with its key, encryption and user; the peer with a WAIT for a majority after each pipeline, and \
+            "the flags of production.md, adaptive durability and read leases, with its key, encryption and user; the peer with a WAIT for a majority after each pipeline, and \
              with `appendfsync everysec` for {KEYS} keys or fewer; commands per second, medians of {} rounds of {} s, in turn",
             options.rounds(3),
             options.seconds(2).as_secs()

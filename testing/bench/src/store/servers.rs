@@ -258,13 +258,20 @@ impl Servers {
             Setup::OursWithLeases => ("all", &["--read-leases"]),
             Setup::OursAsShipped => ("auto", &["--read-leases"]),
             Setup::OursWithBackupLeases => ("all", &["--backup-leases"]),
-            Setup::OursOnDisk => ("all", &["--durability", "disk"]),
-            Setup::OursAdaptive => ("auto", &["--durability", "adaptive"]),
+            Setup::OursAdaptive => ("auto", &[]),
             _ => ("all", &[]),
+        };
+        let durability = match setup {
+            Setup::OursOnDisk => "disk",
+            Setup::OursAdaptive => "adaptive",
+            _ => "memory",
         };
         // Each replica has a namespace of its own.
         let resp = ["--resp", &format!("0.0.0.0:{PORT}")];
-        let launch = options.launch(programs)?.with(&resp).with(flags);
+        let launch = options
+            .launch_in(durability, programs)?
+            .with(&resp)
+            .with(flags);
         let measured = Measured::within(network, &launch, setup == Setup::OursEncrypted)?;
         Servers::of_group(measured, setup, None)
     }

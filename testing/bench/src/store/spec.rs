@@ -159,7 +159,7 @@ fn setups(options: &Options) -> Result<(Setup, Setup, &'static str)> {
         [name] if name == "production" => Ok((
             Setup::OursInProduction,
             Setup::PeerWithLog,
-            "with the flags of production.md, and the peer with `appendfsync everysec`",
+            "with the flags of production.md, adaptive durability and read leases, and the peer with `appendfsync everysec`",
         )),
         other => bail!("--variant {}: spec has only `production`", other.join(", ")),
     }

@@ -224,7 +224,7 @@ impl Network for Simulated<'_, '_> {
         count
     }
 
-    fn answer_status(&mut self, _driver: &Driver<'_>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, _: &Driver<'_>, _: Nonce, _: bool) -> Result<Vec<u8>, Refusal> {
         // No host asks for status here. Only a damaged frame can look like such a question.
         Err(Refusal::TooOften)
     }

@@ -151,6 +151,7 @@ impl Machines {
             .unwrap();
         let answers = ask_group(
             &config.resolve().unwrap(),
+            electrode_replica::key_files::status_key(&config).as_ref(),
             std::time::Duration::from_millis(300),
         );
         answers

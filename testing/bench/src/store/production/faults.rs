@@ -76,7 +76,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     Ok(Table {
         setting: format!(
-            "the flags of production.md on veth; the longest time in ms without a reply to one of 8 clients that send SET, in {rounds} rounds"
+            "the flags of production.md, adaptive durability and read leases on veth; the longest time in ms without a reply to one of 8 clients that send SET, in {rounds} rounds"
         ),
         columns: vec![
             "fault",

@@ -32,6 +32,9 @@ const PAGE: &str = concat!(
 pub(crate) const PASSWORD: &str = "0123456789abcdef0123456789abcdef";
 const LIMIT_MIB: &str = "4096";
 
+/// The permissions that `electrode init` gives its user.
+const RULES: &str = "~* &* +@all -@admin +role -flushall -flushdb";
+
 const CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bench \
     -addext subjectAltName=DNS:bench -addext basicConstraints=CA:FALSE -keyout key -out certificate && cat certificate key > tls";
 
@@ -47,27 +50,21 @@ END";
 pub(crate) struct Files {
     variant: Variant,
     directory: TempDir,
-    /// The page's flags.
+    /// The page's flags, with read leases and a fixed memory limit.
     flags: Vec<String>,
 }
 
 impl Files {
     pub(in crate::store) fn make(variant: Variant) -> Result<Files> {
         let (page, directory) = (fs::read_to_string(PAGE).context(PAGE)?, TempDir::new()?);
-        let quoted_after = |start| {
-            let found = page
-                .split_once(start)
-                .and_then(|(_, rest)| rest.split('"').next());
-            found.with_context(|| format!("{PAGE} has no {start}"))
-        };
-        let rules = quoted_after("user app on >$(electrode keygen)")?;
         fs::write(
             directory.path().join("users"),
-            format!("user app on >{PASSWORD}{rules}\n"),
+            format!("user app on >{PASSWORD} {RULES}\n"),
         )?;
-        let flags = quoted_after("ELECTRODE_OPTIONS=")?
-            .replace('\\', "")
-            .replace("$LIMIT", LIMIT_MIB);
+        let flags =
+            (page.split_once("ELECTRODE_OPTIONS=")).and_then(|(_, rest)| rest.split('"').next());
+        let flags = flags.with_context(|| format!("{PAGE} has no ELECTRODE_OPTIONS"))?;
+        let flags = format!("{flags} --read-leases --memory-limit-mib {LIMIT_MIB}");
         let script = match variant {
             Variant::Tls => CERTIFICATE,
             Variant::SlowDisks => SLOW_SYNCS,
@@ -145,21 +142,16 @@ fn exchange(stream: &mut Stream, commands: &str, due: &str) -> Result<()> {
 }
 
 impl Side {
-    /// A group with these programs, and perhaps another durability than the page's.
+    /// A group with these programs, and perhaps another durability than adaptive.
     pub(crate) fn group(
         options: &Options,
         files: &Files,
         link: Link,
         (programs, durability): (&str, Option<&str>),
     ) -> Result<Measured> {
-        let mut flags: Vec<&str> = files.flags.iter().map(String::as_str).collect();
-        let at = flags
-            .iter()
-            .position(|it| *it == "--durability")
-            .context("the page names no durability")?;
-        flags[at + 1] = durability.unwrap_or(flags[at + 1]);
+        let flags: Vec<&str> = files.flags.iter().map(String::as_str).collect();
         let mut launch = options
-            .launch(programs)?
+            .launch_in(durability.unwrap_or("adaptive"), programs)?
             .with(&flags)
             .with(&["--resp-users", &files.path("users")]);
         if files.variant == Variant::Tls {

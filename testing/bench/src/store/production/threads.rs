@@ -97,7 +97,7 @@ pub(crate) fn measure(options: &Options) -> Result<Table> {
     }
     Ok(Table {
         setting: format!(
-            "the flags of production.md on veth, without and with --io-threads {}; the peer has one thread, and neither WAIT nor an \
+            "the flags of production.md, adaptive durability and read leases on veth, without and with --io-threads {}; the peer has one thread, and neither WAIT nor an \
              AOF; µs of the primary's own thread for a command; medians of {} rounds of {} s, in turn",
             options.io_threads,
             options.rounds(5),

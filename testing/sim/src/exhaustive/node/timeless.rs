@@ -196,7 +196,7 @@ impl Network for Timeless<'_> {
         std::mem::take(&mut self.waiting)
     }
 
-    fn answer_status(&mut self, _driver: &Driver<'_>, _nonce: Nonce) -> Result<Vec<u8>, Refusal> {
+    fn answer_status(&mut self, _: &Driver<'_>, _: Nonce, _: bool) -> Result<Vec<u8>, Refusal> {
         unreachable!("nobody asks here")
     }
 
