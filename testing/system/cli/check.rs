@@ -27,14 +27,19 @@ fn check(
 }
 
 #[test]
-fn a_valid_file_is_said_to_be_valid_without_resolving_its_names() {
+fn a_name_that_does_not_resolve_leaves_the_file_valid_and_gets_a_warning() {
     let directory = tempfile::tempdir().unwrap();
-    let text = "f 1\nreplica no-such-host.invalid:1\nreplica b:2\nreplica [::1]:3";
+    let text = "f 1\nreplica no-such-host.invalid:1\nreplica [::1]:2\nreplica [::1]:3";
     std::fs::write(directory.path().join("group.txt"), text).unwrap();
-    let expected = "group.txt: valid; 3 replicas, 1 may fail\n  0  no-such-host.invalid:1\n  1  b:2\n  2  [::1]:3\n";
+    let expected = "group.txt: valid; 3 replicas, 1 may fail\n  0  no-such-host.invalid:1\n  1  [::1]:2\n  2  [::1]:3\n";
     for arguments in [&["--config", "group.txt"][..], &["--config=group.txt"]] {
-        let outcome = check(directory.path(), arguments, None);
-        assert_eq!(outcome, (Some(0), expected.to_owned(), String::new()));
+        let (code, out, err) = check(directory.path(), arguments, None);
+        assert_eq!((code, &*out), (Some(0), expected));
+        let warning = "warning: group.txt:2: can't resolve `no-such-host.invalid:1`";
+        assert!(
+            err.starts_with(warning) && err.lines().count() == 1,
+            "{err}"
+        );
     }
 }
 
@@ -57,7 +62,7 @@ fn an_invalid_file_is_refused_by_line_and_column() {
 fn the_file_is_the_option_then_the_variable_then_the_one_here() {
     let directory = tempfile::tempdir().unwrap();
     for name in ["config.txt", "variable.txt", "option.txt"] {
-        std::fs::write(directory.path().join(name), "f 0\nreplica a:1\n").unwrap();
+        std::fs::write(directory.path().join(name), "f 0\nreplica 127.0.0.1:1\n").unwrap();
     }
     let begins = |arguments: &[&str], variable, name: &str| {
         let (code, out, err) = check(directory.path(), arguments, variable);
