@@ -50,7 +50,9 @@ pub(crate) fn with_default_actions(command: &Command) -> Command {
             None => reset.env_remove(name),
         };
     }
-    reset.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
+    if let Some(directory) = command.get_current_dir() {
+        reset.current_dir(directory);
+    }
     reset
 }
 
