@@ -15,6 +15,8 @@ use electrode_store::{KvOp, KvResult};
 
 use crate::{launch, timeout_factor};
 
+pub(crate) const MEMORY: [&str; 2] = ["--durability", "memory"];
+
 /// A group that is ready for requests. Its constructors return None without root.
 pub(crate) struct Group(TestGroup);
 
@@ -33,7 +35,7 @@ impl DerefMut for Group {
 }
 
 impl Group {
-    /// `n` replicas with all programs in the kernel.
+    /// `n` replicas with all programs in the kernel. They run in memory mode, in which the kernels do most.
     pub(crate) fn accelerated(n: usize) -> Option<Group> {
         Group::start(&vec!["all"; n], false)
     }
@@ -104,7 +106,10 @@ impl Group {
     }
 
     fn idle(n: usize, ipv6: bool, launch: Launch) -> Option<Group> {
-        let launch = launch.accelerate("all");
+        let mut launch = launch.accelerate("all");
+        if !crate::setup::is_given(&launch.arguments, "--durability") {
+            launch = launch.with(&MEMORY);
+        }
         TestGroup::in_namespaces(n, ipv6, HostOptions::default(), &launch).map(Group)
     }
 

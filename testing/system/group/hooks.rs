@@ -22,7 +22,9 @@ fn in_containers(ipv6: bool) -> Option<TestGroup> {
         xdp_tx: false,
         ..HostOptions::default()
     };
-    let launch = launch(timeout_factor()).accelerate("auto");
+    let launch = launch(timeout_factor())
+        .accelerate("auto")
+        .with(&super::harness::MEMORY);
     TestGroup::in_namespaces(3, ipv6, options, &launch)
 }
 
@@ -109,7 +111,7 @@ fn the_programs_get_in_front_of_others_and_end_with_their_process() {
         command
             .arg("--state-dir")
             .arg(second.with_extension(index.to_string()));
-        command.args(["--timeout-factor", &timeout_factor().to_string()]);
+        command.args(&group.launch(0).arguments);
         command.stderr(std::process::Stdio::null());
         host.spawn(command).unwrap()
     };

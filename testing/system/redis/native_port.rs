@@ -67,7 +67,7 @@ fn keygen_overwrites_nothing_and_settings_without_a_key_are_refused() {
     group.spawn(0);
     assert_eq!(group.wait_exit(0), Some(2));
     assert_eq!(
-        group.logged(0, "needs a group key: `electrode keygen FILE`"),
+        group.logged(0, "needs a group key: copy the group's file"),
         1
     );
     let client = group.run(&["client", "get", "key"]);
