@@ -30,6 +30,7 @@ mod page;
 mod previous_commands;
 mod production;
 mod programs;
+mod reads;
 mod recipes;
 mod register;
 mod replays;

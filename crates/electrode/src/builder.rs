@@ -187,7 +187,7 @@ impl<S: StateMachine> Builder<S> {
     }
 
     /// Whether this replica, as a primary, serves reads locally while its lease holds. That assumes
-    /// that no clock runs an eighth faster than another. By default reads go through the log.
+    /// that no clock runs an eighth faster than another. By default a read waits for a round trip to the backups.
     pub fn read_leases(mut self, read_leases: bool) -> Self {
         self.options.read_leases = read_leases;
         self

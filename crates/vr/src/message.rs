@@ -25,7 +25,7 @@ pub use digests::StateDigests;
 pub use first_start::{Bootstrap, Hello, HelloOk};
 pub use new_epoch::NewEpoch;
 pub use normal::{Commit, Prepare, PrepareOk, Resign};
-pub use reads::{GetReadIndex, ReadIndex, Receipt, Renew, RenewOk};
+pub use reads::{GetReadIndex, ReadIndex, ReadProbe, ReadProbeOk, Receipt, Renew, RenewOk};
 pub use recovery::{Recovery, RecoveryResponse};
 pub use state_transfer::{CheckpointChunk, GetCheckpoint, GetState, NewState};
 pub use view_change::{
@@ -171,6 +171,7 @@ macro_rules! each_message {
             StateDigests
             Renew RenewOk GetReadIndex ReadIndex Receipt
             PrepareHeld SyncPolicy GetSynced Synced
+            ReadProbe ReadProbeOk
         }
     };
 }
@@ -209,6 +210,9 @@ impl Message {
             Message::SyncPolicy(it) => Some(it.view),
             Message::GetSynced(request) => Some(request.view),
             Message::Synced(reply) => Some(reply.view),
+            Message::ReadProbe(probe) | Message::ReadProbeOk(ReadProbeOk(probe)) => {
+                Some(probe.view)
+            }
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => None,
             Message::StateDigests(_) => None,
         }
@@ -248,6 +252,8 @@ impl Message {
             | Message::SyncPolicy(_)
             | Message::GetSynced(_)
             | Message::Synced(_)
+            | Message::ReadProbe(_)
+            | Message::ReadProbeOk(_)
             | Message::NewEpoch(_) => None,
         }
     }

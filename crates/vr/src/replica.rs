@@ -479,6 +479,10 @@ impl<'m> Replica<'m> {
 
     /// What a message shows about its sender, whatever becomes of it.
     fn hear(&mut self, from: ReplicaId, message: &Message) {
+        // A kernel may consume the one and send the other, so neither shows anything about a process.
+        if let Message::ReadProbe(_) | Message::ReadProbeOk(_) = message {
+            return;
+        }
         self.hear_follower(from, message);
         self.remember_promise(from, message);
         let peer = &mut self.peers[from.index()];
@@ -533,6 +537,8 @@ impl<'m> Replica<'m> {
             Message::SyncPolicy(policy) => self.on_sync_policy(from, policy),
             Message::GetSynced(request) => self.on_get_synced(from, request),
             Message::Synced(reply) => self.on_synced(from, reply),
+            Message::ReadProbe(probe) => self.on_read_probe(from, probe),
+            Message::ReadProbeOk(reply) => self.on_read_probe_ok(from, reply),
             // Taken in any status, or by a recovering replica alone.
             Message::Hello(_) | Message::HelloOk(_) | Message::Bootstrap(_) => {}
             Message::Recovery(_) | Message::RecoveryResponse(_) | Message::NewEpoch(_) => {}
@@ -570,6 +576,7 @@ impl<'m> Replica<'m> {
                 if !self.hands_over_if_outvoted() {
                     self.weigh_level();
                     self.record_addresses();
+                    self.flush_probed_reads();
                     self.send_prepares();
                 }
                 self.time_commits();

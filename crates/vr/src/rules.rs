@@ -500,6 +500,24 @@ rules! {
     LossRaisesNumbers,
     /// All sessions end at a loss.
     LossEndsSessions,
+    /// A reply confirms only the reads that arrived before its probe was sent.
+    ProbeAfterArrival,
+    /// A probe is confirmed by f backups.
+    ProbeQuorum,
+    /// Only voters confirm a probe.
+    ProbeConfirmedByVoters,
+    /// A backup confirms only the view in which it is normal.
+    ProbeOfOwnView,
+    /// `read_probe` confirms nothing unless it is armed for a backup.
+    KernelConfirmsWhileArmed,
+    /// It confirms only the view for which it is armed.
+    KernelConfirmsOwnView,
+    /// A probe that isn't confirmed in time is repeated.
+    ProbeRepeated,
+    /// Every other repetition is for the backups' processes.
+    RepeatedProbeReachesProcess,
+    /// A primary without a lease answers no read before it has executed its inherited ops.
+    ReadAfterInherited,
 }
 
 #[cfg(electrode_mutations)]

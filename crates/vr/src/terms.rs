@@ -20,6 +20,9 @@ pub(crate) const EPOCHS: &str = "epochs";
 /// The setting by which a release says that a new group may begin above level 0 (protocol.md, rule 48).
 pub const FOUNDS: &str = "founds";
 
+/// The setting by which a release announces that it replies to read probes (protocol.md, rule 57).
+pub const READ_PROBES: &str = "read_probes";
+
 /// A part of the protocol that earlier releases lack.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Feature {
@@ -33,6 +36,8 @@ pub(crate) enum Feature {
     Receipts,
     /// A primary reports which ops a quorum has synced (docs/internals/adaptive.md, rule 56).
     Synced,
+    /// Backups confirm their primary's view for its reads (protocol.md, rule 57).
+    ReadProbes,
 }
 
 /// Each feature, and the setting by which a release announces it. Receipts have no setting of their own, since one
@@ -43,6 +48,7 @@ const FEATURES: &[(Feature, &str)] = &[
     (Feature::Leases, "leases"),
     (Feature::Receipts, FOUNDS),
     (Feature::Synced, "synced"),
+    (Feature::ReadProbes, READ_PROBES),
 ];
 
 /// The features of a release, with a bit for each.

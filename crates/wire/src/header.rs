@@ -190,4 +190,6 @@ kinds! {
     SyncPolicy = 38,
     GetSynced = 39,
     Synced = 40,
+    ReadProbe = 41,
+    ReadProbeOk = 42,
 }

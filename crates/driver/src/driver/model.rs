@@ -33,6 +33,11 @@ impl Driver<'_> {
         self.core.begin_with_sessions(count);
     }
 
+    /// As [`Replica::begin_with_read_probes`](electrode_vr::Replica::begin_with_read_probes).
+    pub fn begin_with_read_probes(&mut self) {
+        self.core.begin_with_read_probes();
+    }
+
     /// As [`Replica::rename_questions`](electrode_vr::Replica::rename_questions).
     pub fn rename_questions(&mut self, recovery: Nonce, transfer: Nonce) {
         self.core.rename_questions(recovery, transfer);

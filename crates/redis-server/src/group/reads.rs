@@ -19,8 +19,8 @@ use super::{MS, RedisServer};
 use crate::request::{Outcome, State};
 use electrode_redis_machine::Job;
 
-/// Most read indexes under way.
-const UNDER_WAY: usize = 2;
+/// Most read indexes under way. A read that finds this many waits for one of them before its own round trip.
+const UNDER_WAY: usize = 16;
 
 /// How long reads wait for this replica to catch up, in nanoseconds. Then they go through the log.
 pub(super) const LAG: u64 = 100 * MS;

@@ -1,6 +1,21 @@
-//! Reads outside the log: leases and read indexes (docs/internals/reads.md).
+//! Reads outside the log: probes, leases and read indexes (docs/internals/reads.md).
 
 use crate::ids::{LifeSign, Nonce, OpNumber, Time, View};
+
+/// Primary to voters, after reads have arrived: are you still normal in this view?
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ReadProbe {
+    /// The primary's view.
+    pub view: View,
+    /// The probe's number. The first of a view is random, and each later one is one more.
+    pub number: Nonce,
+    /// Whether the backup's process has to reply, since its kernel's replies may be lost.
+    pub bypasses_kernel: bool,
+}
+
+/// Backup, or its kernel, to primary: I was normal in the view after this probe had arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ReadProbeOk(pub ReadProbe);
 
 /// Primary to backups, while no op renews its lease: join no newer view for `Timing::lease`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

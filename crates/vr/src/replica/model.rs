@@ -11,7 +11,7 @@ use crate::ids::{ClientId, LifeSign, Nonce, OpNumber, QuotaClass, Time, Token};
 use crate::random::SplitMix64;
 use crate::rules::{Rule, kept};
 use crate::status::Status;
-use crate::terms::Past;
+use crate::terms::{Feature, Past, READ_PROBES, Terms};
 
 /// The only time that there is: everything that happened at all happened then. It isn't 0, so that
 /// there are times before it.
@@ -64,6 +64,7 @@ impl Replica<'_> {
         (self.primary.changed, self.primary.announced) = Default::default();
         self.backup.reads.counts = Default::default();
         self.primary.lease_until = Time(0);
+        self.primary.reads.forget_time(PRESENT);
         if let Some(resigned) = &mut self.primary.resigned {
             resigned.until = patience;
         }
@@ -107,7 +108,11 @@ impl Replica<'_> {
         if self.view_change.chosen {
             self.view_change.votes.fill(None);
         }
-        if !self.config.lease_reads && !self.config.is_adaptive() {
+        let has_probes = self
+            .peers
+            .iter()
+            .any(|peer| peer.knows(Feature::ReadProbes) == Some(true));
+        if !self.config.lease_reads && !self.config.is_adaptive() && !has_probes {
             self.primary.inherited = OpNumber(0);
         }
     }
@@ -124,6 +129,14 @@ impl Replica<'_> {
                     .table
                     .begin(ClientId(name), Token(name), QuotaClass(0));
             }
+        }
+    }
+
+    /// Takes every other replica to reply to read probes, in a group whose replicas exchange no settings.
+    pub fn begin_with_read_probes(&mut self) {
+        let terms = Terms::default().with(READ_PROBES, "yes");
+        for peer in &mut self.peers {
+            peer.on_terms(&terms);
         }
     }
 

@@ -213,7 +213,8 @@ impl Replica<'_> {
         let fit = self.fitness_deadline();
         let (renewal, grants) = (self.renewal_deadline(), self.grants_deadline());
         let heartbeat = Some(self.primary.heartbeat_at);
-        Time::earliest(&[oldest, start_view, fit, heartbeat, renewal, grants])
+        let probe = self.read_probe_deadline();
+        Time::earliest(&[oldest, start_view, fit, heartbeat, renewal, grants, probe])
     }
 
     /// The level of operations with which this op is executed.
@@ -271,6 +272,7 @@ impl Replica<'_> {
             }
         }
         self.renew_if_due();
+        self.repeat_read_probe_if_due();
     }
 
     /// Steps down when f backups haven't been heard for long, and goes on when they are heard

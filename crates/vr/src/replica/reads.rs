@@ -6,5 +6,7 @@ pub(super) mod conflicts;
 pub(super) mod grants;
 pub(super) mod holder;
 pub(super) mod lease;
+pub(super) mod probed_reads;
+pub(super) mod probes;
 pub(super) mod read_index;
 pub(super) mod renewal;

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
     GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
-    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
-    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
+    PrepareHeld, PrepareOk, ReadIndex, ReadProbe, ReadProbeOk, Receipt, Recovery, RecoveryResponse,
+    Renew, RenewOk, Resign, StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Effect, Epoch, FastPathCommand, FastPathEvent, GroupId, Input, LifeSign,
@@ -244,7 +244,14 @@ impl Random<'_> {
 impl Random<'_> {
     fn about_reads(&mut self, view: View, nonce: Nonce, op: OpNumber) -> Message {
         let (sign, sent) = (LifeSign(self.number()), electrode_vr::Time(self.number()));
-        match self.next() % 5 {
+        let probe = ReadProbe {
+            view,
+            number: nonce,
+            bypasses_kernel: self.next().is_multiple_of(2),
+        };
+        match self.next() % 7 {
+            5 => probe.into(),
+            6 => ReadProbeOk(probe).into(),
             0 => Renew { view, sign }.into(),
             1 => RenewOk { view, sign }.into(),
             2 => Receipt { view, nonce, op }.into(),

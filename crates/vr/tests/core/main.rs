@@ -21,6 +21,7 @@ mod meeting;
 mod normal;
 mod op_time;
 mod pacing;
+mod read_probe;
 mod recovery;
 mod requests;
 mod saved;

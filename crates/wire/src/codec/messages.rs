@@ -6,8 +6,8 @@
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
     GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
-    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
-    StartView, StartViewChange, StateDigests, SyncPolicy, Synced,
+    PrepareHeld, PrepareOk, ReadIndex, ReadProbe, ReadProbeOk, Receipt, Recovery, RecoveryResponse,
+    Renew, RenewOk, Resign, StartView, StartViewChange, StateDigests, SyncPolicy, Synced,
 };
 use electrode_vr::{
     Digest, Epoch, LifeSign, Message, Nonce, OpNumber, Past, Prepare, UnixTime, View, each_message,
@@ -469,6 +469,36 @@ impl Form for ReadIndex {
             elapsed,
             lease,
         })
+    }
+}
+
+/// It has no body, so a program can verify it and turn it into its reply. The flag stands in the place of the op.
+impl Form for ReadProbe {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        let flag = OpNumber(self.bypasses_kernel.into());
+        writer.view(self.view).nonce(self.number).op(flag)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<ReadProbe, DecodeError> {
+        let () = whole(body)?;
+        if fields.op.0 > 1 {
+            return Err(DecodeError::OpNumbers);
+        }
+        Ok(ReadProbe {
+            view: fields.view,
+            number: fields.nonce,
+            bypasses_kernel: fields.op.0 == 1,
+        })
+    }
+}
+
+impl Form for ReadProbeOk {
+    fn write<'a>(&self, writer: Writer<'a>) -> Writer<'a> {
+        self.0.write(writer)
+    }
+
+    fn read(fields: &Fields, body: &[u8]) -> Result<ReadProbeOk, DecodeError> {
+        ReadProbe::read(fields, body).map(ReadProbeOk)
     }
 }
 

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
     GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
-    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
-    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
+    PrepareHeld, PrepareOk, ReadIndex, ReadProbe, ReadProbeOk, Receipt, Recovery, RecoveryResponse,
+    Renew, RenewOk, Resign, StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Member, Message, Nonce, OpNumber, Past,
@@ -218,6 +218,11 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
         ),
         ("status-request", Packet::StatusRequest { nonce, cookie }),
     ];
+    let probe = ReadProbe {
+        view,
+        number: nonce,
+        bypasses_kernel: true,
+    };
     let from_replica = [
         ("reply-done", reply(Reply::Done(b"ok".as_slice().into()))),
         ("reply-not-primary", reply(Reply::NotPrimary)),
@@ -520,6 +525,8 @@ fn packets() -> Vec<(&'static str, Envelope, Packet)> {
                 .into(),
             ),
         ),
+        ("read-probe", message(probe.into())),
+        ("read-probe-ok", message(ReadProbeOk(probe).into())),
         (
             "status-reply",
             Packet::StatusReply {

@@ -6,8 +6,8 @@ mod body;
 use electrode_vr::message::{
     Alive, AliveOk, Bootstrap, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetReadIndex,
     GetState, GetSynced, Hello, HelloOk, LogEnd, NewEpoch, NewState, PreVote, PreVoteOk,
-    PrepareHeld, PrepareOk, ReadIndex, Receipt, Recovery, RecoveryResponse, Renew, RenewOk, Resign,
-    StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
+    PrepareHeld, PrepareOk, ReadIndex, ReadProbe, ReadProbeOk, Receipt, Recovery, RecoveryResponse,
+    Renew, RenewOk, Resign, StartView, StartViewChange, StateDigests, SyncPolicy, Synced, Syncing,
 };
 use electrode_vr::{
     ClientId, Digest, Entry, Epoch, GroupId, LifeSign, Message, Nonce, OpNumber, Past, Prepare,
@@ -154,6 +154,8 @@ fn message() -> impl Strategy<Value = Message> {
             |(version, samples)| Message::StateDigests(StateDigests { version, samples })),
         1 => (view(), sign()).prop_map(|(view, sign)| Renew { view, sign }.into()),
         1 => (view(), sign()).prop_map(|(view, sign)| RenewOk { view, sign }.into()),
+        1 => (view(), nonce(), any::<bool>()).prop_map(|(view, number, bypasses_kernel)| ReadProbe { view, number, bypasses_kernel }.into()),
+        1 => (view(), nonce(), any::<bool>()).prop_map(|(view, number, bypasses_kernel)| ReadProbeOk(ReadProbe { view, number, bypasses_kernel }).into()),
         1 => view().prop_map(|view| GetSynced { view }.into()),
         1 => (view(), 0..1_u64 << 40).prop_map(|(view, op)| Synced { view, op: OpNumber(op) }.into()),
         1 => (view(), sign(), 0..1_u64 << 40).prop_map(|(view, sign, op)| PrepareHeld(PrepareOk { view, op: OpNumber(op / 2), last_op: OpNumber(op), sign }).into()),

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use electrode_vr::message::{
     Alive, AliveOk, CheckpointChunk, Commit, DoViewChange, GetCheckpoint, GetState, NewEpoch,
-    NewState, PreVote, PreVoteOk, PrepareOk, Recovery, RecoveryResponse, Resign, StartView,
-    StartViewChange,
+    NewState, PreVote, PreVoteOk, PrepareOk, ReadProbeOk, Recovery, RecoveryResponse, Resign,
+    StartView, StartViewChange,
 };
 use electrode_vr::{Message, Nonce, OpNumber, View};
 
@@ -249,6 +249,9 @@ fn stale(message: &Message) -> Stale {
         | Message::Receipt(_) => unreachable!("replicas without settings have no leases"),
         Message::GetSynced(_) | Message::Synced(_) => unreachable!("no archive reads the log"),
         Message::PrepareHeld(receipt) => Stale::Ack(receipt.0.view, receipt.0.last_op),
+        Message::ReadProbe(probe) | Message::ReadProbeOk(ReadProbeOk(probe)) => {
+            Stale::Below(probe.view)
+        }
         Message::SyncPolicy(policy) => Stale::Below(policy.view),
     }
 }

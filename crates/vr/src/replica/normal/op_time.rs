@@ -129,6 +129,21 @@ impl Replica<'_> {
         self.op_time.elapsed(now).0
     }
 
+    /// Whether the state would show a read a wrong wall time, or doesn't know yet that it was restored. An ordered read
+    /// brings the clock entry that mends both.
+    pub(in crate::replica) fn read_needs_clock_entry(&self) -> bool {
+        let wall = self.op_time.wall_at(self.now);
+        let Some(wall) = wall.filter(|_| self.uses_elapsed_clock()) else {
+            return self.clock.is_restored();
+        };
+        let error_ms = self
+            .clock
+            .elapsed_at(wall)
+            .0
+            .abs_diff(self.elapsed_at(self.now));
+        self.clock.is_restored() || !self.clock.is_set() || error_ms > TOLERANCE_MS
+    }
+
     /// The time of ops that are ordered now. The anchor stays while the elapsed clock runs, or each
     /// op would lose a fraction of a millisecond.
     pub(in crate::replica) fn time_of_next(&mut self) -> UnixTime {

@@ -19,6 +19,7 @@ use crate::replica::log::{Log, entry_bytes, wire_bytes};
 use crate::replica::normal::op_time::Ordered;
 use crate::replica::normal::window::Window;
 use crate::replica::reads::grants::Grants;
+use crate::replica::reads::probed_reads::ProbedReads;
 use crate::replica::reads::renewal::Renewals;
 use crate::replica::scripts::resolving::needs_resolving;
 use crate::replica::sessions::by_client::ByClient;
@@ -79,6 +80,7 @@ pub(in crate::replica) struct Primary {
     pub(in crate::replica) lease_until: Time,
     pub(in crate::replica) renewals: Renewals,
     pub(in crate::replica) grants: Grants,
+    pub(in crate::replica) reads: ProbedReads,
     pub(in crate::replica) policy: crate::replica::adaptive::Policy,
     /// It resigns when those have ended.
     pub(in crate::replica) resigns: Option<Leaving>,
@@ -156,7 +158,8 @@ impl Primary {
     /// every replica that doesn't lead.
     pub(in crate::replica) fn is_idle(&self) -> bool {
         let none_pending = self.pending.is_empty() || !kept(Rule::PendingEndsWithView);
-        let no_requests = self.queue.is_empty() && self.held.is_empty() && none_pending;
+        let no_requests =
+            self.queue.is_empty() && self.held.is_empty() && self.reads.is_empty() && none_pending;
         no_requests && self.registering.is_empty() && self.flights.is_empty() && !self.turns_away()
     }
 
@@ -364,6 +367,7 @@ impl Replica<'_> {
     /// forgotten. Those in the log may still be decided, here or by another primary, and their
     /// clients hear so there.
     pub(in crate::replica) fn turn_away(&mut self) {
+        self.turn_probed_reads_away();
         let queue = core::mem::take(&mut self.primary.queue);
         let held = core::mem::take(&mut self.primary.held);
         (self.primary.queue_bytes, self.primary.held_bytes) = (0, 0);

@@ -30,6 +30,14 @@ impl RoundTrip {
 impl Replica<'_> {
     /// After how many nanoseconds an undecided Prepare is sent again.
     pub(in crate::replica) fn resend_after(&self) -> u64 {
+        let timing = &self.config.timing;
+        let by_link = (2 * self.quorum_round_trip_ns()).min(timing.longest_resend);
+        let late = !kept(Rule::SentAgainInTime);
+        timing.resend.max(by_link) * if late { 4 } else { 1 }
+    }
+
+    /// The round trip to the slowest backup of the fastest quorum; 0 while that isn't known.
+    pub(in crate::replica) fn quorum_round_trip_ns(&self) -> u64 {
         let mut round_trips = [u64::MAX; MAX_REPLICAS];
         let voters = self.others().filter(|it| self.members().is_voter(*it));
         let mut count = 0;
@@ -42,10 +50,7 @@ impl Replica<'_> {
             *place = known.iter().find(|it| it.0 > 0).map_or(u64::MAX, |it| it.0);
         }
         round_trips[..count].sort_unstable();
-        let timing = &self.config.timing;
-        let of_quorum = round_trips[self.support().saturating_sub(1)].checked_mul(2);
-        let by_link = of_quorum.unwrap_or(0).min(timing.longest_resend);
-        let late = !kept(Rule::SentAgainInTime);
-        timing.resend.max(by_link) * if late { 4 } else { 1 }
+        let of_quorum = round_trips[self.support().saturating_sub(1)];
+        if of_quorum == u64::MAX { 0 } else { of_quorum }
     }
 }

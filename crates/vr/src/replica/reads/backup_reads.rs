@@ -64,11 +64,13 @@ impl Replica<'_> {
     /// Whether it is a backup that answers [nearby](crate::RequestNumber::NEARBY) reads itself.
     #[must_use]
     pub fn serves_reads(&self) -> bool {
-        let primary = self.members().primary(self.view);
+        let primary = &self.peers[self.members().primary(self.view).index()];
         self.follows_view(self.view)
             && self.members().votes()
-            && (self.members().quorum() <= 2 || self.leases_reads() || !kept(Rule::IndexByQuorum))
-            && self.peers[primary.index()].knows(Feature::Leases) == Some(true)
+            && (self.members().quorum() <= 2
+                || self.leases_reads()
+                || primary.knows(Feature::ReadProbes) == Some(true))
+            && primary.knows(Feature::Leases) == Some(true)
             && !self.is_catching_up()
             && !self.is_outvoted()
     }

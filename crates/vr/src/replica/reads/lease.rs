@@ -18,19 +18,17 @@ use crate::payload::Payload;
 use crate::replica::Replica;
 use crate::replica::adaptive::SyncRequest;
 use crate::replica::normal::requests::Asker;
+use crate::replica::reads::probed_reads::Reader;
 use crate::rules::{Rule, kept};
 
 /// The part of a lease (one in so many) by which clocks may drift apart while it lasts.
 pub(in crate::replica) const DRIFT: u64 = 8;
 
 impl Replica<'_> {
-    /// Answers a read from this replica's own state if the lease holds. Otherwise the read goes
-    /// through the log, and by that renews the lease. Reads leave no trace, so one that is asked
+    /// Answers a read from this replica's own state if the lease holds. Otherwise the read waits
+    /// for a probe, or goes through the log. Reads leave no trace, so one that is asked
     /// again is answered again.
     pub(in crate::replica) fn on_read(&mut self, asker: Asker, op: Payload) {
-        let Asker {
-            client, request, ..
-        } = asker;
         if self.primary.turns_away() && kept(Rule::ResignedPrimaryReadsNothing) {
             return self.reply(asker, Reply::Unavailable);
         }
@@ -43,13 +41,29 @@ impl Replica<'_> {
         let is_leased = self.lease_holds() && self.leases_reads() && !is_sync;
         self.count_read(&op, is_leased);
         if is_leased {
-            if self.machine.classify(&op).is_urgent {
-                self.announce_commit();
-            }
-            let result = self.machine.read_at(self.elapsed_at(self.now), &op);
-            let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
-            return self.reply(asker, reply);
+            self.answer_read(asker, &op);
+        } else if !is_sync && self.probes_reads() {
+            self.await_probe(Reader::Client(asker, op));
+        } else {
+            self.order_read(asker, op);
         }
+    }
+
+    /// Answers a read from this primary's own state, at its present time.
+    pub(in crate::replica) fn answer_read(&mut self, asker: Asker, op: &[u8]) {
+        if self.machine.classify(op).is_urgent {
+            self.announce_commit();
+        }
+        let result = self.machine.read_at(self.elapsed_at(self.now), op);
+        let reply = result.map_or(Reply::NotRead, |bytes| Reply::Done(bytes.into()));
+        self.reply(asker, reply);
+    }
+
+    /// Sends a read through the log, where it also renews the lease.
+    pub(in crate::replica) fn order_read(&mut self, asker: Asker, op: Payload) {
+        let Asker {
+            client, request, ..
+        } = asker;
         // Behind long ops or slow disks a client repeats its read many times, and the copies would fill the window.
         if self.is_behind_data() || self.waits_for_slow_disks() {
             let mut waiting = self

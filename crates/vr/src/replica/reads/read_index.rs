@@ -3,6 +3,7 @@
 use crate::ids::{OpNumber, ReplicaId, Time, View};
 use crate::message::{GetReadIndex, Prepare, ReadIndex, Receipt};
 use crate::replica::Replica;
+use crate::replica::reads::probed_reads::Reader;
 use crate::rules::{Rule, kept};
 
 /// Holders get a new commit number after so many nanoseconds, unless a Prepare has brought it.
@@ -20,29 +21,60 @@ impl Replica<'_> {
         if !self.leads_view(request.view) {
             return;
         }
-        let commit = self.read_index_for(from);
-        let lease = match request.wants_lease && commit.is_some() {
-            true => self.grant(from, &request),
-            false => 0,
+        if self.proves_view(from) && self.has_current_state() {
+            self.give_read_index(from, &request);
+        } else if self.probes_reads() && !self.primary.turns_away() {
+            self.await_probe(Reader::Backup(from, request));
+        } else {
+            self.refuse_read_index(from, &request);
+        }
+    }
+
+    /// Whether no later view had begun when this backup sent its request, as far as that is known without a probe.
+    fn proves_view(&self, backup: ReplicaId) -> bool {
+        let is_quorum = self.members().quorum() <= 2 && self.members().is_voter(backup);
+        let is_quorum = is_quorum || !kept(Rule::IndexByQuorum);
+        self.leases_reads() && self.lease_holds() || is_quorum && !self.read_needs_clock_entry()
+    }
+
+    /// Whether this primary's state has every op that is committed, unless a later view has begun.
+    pub(in crate::replica) fn has_current_state(&self) -> bool {
+        let has_inherited =
+            self.commit >= self.primary.inherited || !kept(Rule::ReadAfterInherited);
+        // A change of the members starts the next epoch without any backup's promise.
+        has_inherited && !self.is_closing() && !self.primary.turns_away()
+    }
+
+    pub(in crate::replica) fn give_read_index(&mut self, to: ReplicaId, request: &GetReadIndex) {
+        let lease = if request.wants_lease {
+            self.grant(to, request)
+        } else {
+            0
         };
+        self.send_read_index(to, request, Some(self.commit), lease);
+    }
+
+    /// The backup then sends its readers to this primary.
+    pub(in crate::replica) fn refuse_read_index(&mut self, to: ReplicaId, request: &GetReadIndex) {
+        self.send_read_index(to, request, None, 0);
+    }
+
+    fn send_read_index(
+        &mut self,
+        to: ReplicaId,
+        request: &GetReadIndex,
+        commit: Option<OpNumber>,
+        lease: u64,
+    ) {
         let reply = ReadIndex {
-            view: self.view,
+            view: request.view,
             nonce: request.nonce,
             sent: request.sent,
             commit,
             elapsed: self.elapsed_at(self.now),
             lease,
         };
-        self.out.send(from, reply);
-    }
-
-    /// The commit number, if no later view or epoch had begun when this backup sent its request.
-    fn read_index_for(&self, backup: ReplicaId) -> Option<OpNumber> {
-        let is_quorum = self.members().quorum() <= 2 && self.members().is_voter(backup);
-        let is_sure = is_quorum || self.leases_reads() && self.lease_holds();
-        let is_current = self.commit >= self.primary.inherited && !self.is_closing();
-        let may = (is_sure || !kept(Rule::IndexByQuorum)) && !self.primary.turns_away();
-        (may && is_current).then_some(self.commit)
+        self.out.send(to, reply);
     }
 
     /// Returns the lease's length, which is 0 if it is refused.
