@@ -23,6 +23,7 @@ mod nonces;
 mod once;
 mod order;
 mod primaries;
+mod probes;
 pub(crate) mod promises;
 mod quorum;
 mod resends;
@@ -159,6 +160,7 @@ pub(crate) struct Checks {
     states: states::States,
     primaries: primaries::Primaries,
     once: once::Once,
+    pub(crate) probes: probes::Probes,
     /// The requests for read indexes that were sent after a newer view had begun.
     outdated_requests: HashSet<(Nonce, Time)>,
     pub(crate) nonces: nonces::Nonces,
@@ -507,6 +509,12 @@ impl Checks {
             } => Some((*client, *request)),
             _ => None,
         };
+        if let Some(read) = life.asked.filter(|(_, request)| request.is_read())
+            && process.core().is_in_office()
+        {
+            let (_, view) = process.core().status_and_view();
+            self.probes.arrived(read, view, self.views.last().copied());
+        }
         let node = process.id();
         let verdict = life.since_tick.taking(input, gap, node);
         self.require(ticks::RULE, verdict);
@@ -524,6 +532,9 @@ impl Checks {
         let node = process.id();
         leases::note(&mut self.lives[node], message);
         self.look_at_read_index(message);
+        let is_normal = |view| process.core().status_and_view() == (Status::Normal, view);
+        let verdict = self.probes.sent(node, message, is_normal);
+        self.require(probes::RULE, verdict);
         self.adaptive.sent(message, process.core().ledger(), node);
         let verdict = promises::sent(message, disk.promise, node);
         self.require(promises::RULE, verdict);
@@ -721,6 +732,10 @@ impl Checks {
             let view = process.core().summary().view;
             let verdict = leases::read(life, self.views.last().copied(), view, process.id());
             self.require(leases::RULE, verdict);
+        } else if read && leads && !alone {
+            let members = process.core().members();
+            let verdict = self.probes.answered((client, request), now.view, members);
+            self.require(probes::RULE, verdict);
         }
         let verdict = self.once.check(client, request, reply);
         self.require(once::RULE, verdict);

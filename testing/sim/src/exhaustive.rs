@@ -33,6 +33,8 @@ pub struct Bounds {
     pub clients: u8,
     /// Requests of each client.
     pub ops: u8,
+    /// Reads without a lease, each at any replica that believes that it leads.
+    pub reads: u8,
     /// View changes: no view above this is promised.
     pub view_changes: u64,
     /// Changes of the members, 0 or 1: the last replica loses its vote, and follows as a learner. Each
@@ -69,6 +71,7 @@ impl Default for Bounds {
             replicas: 3,
             clients: 2,
             ops: 1,
+            reads: 0,
             view_changes: 2,
             changes: 0,
             crashes: 1,

@@ -69,7 +69,7 @@ struct Options {
     /// let snapshots take time to encode, as the library's background snapshots do
     #[argh(switch)]
     defer_snapshots: bool,
-    /// add no feature; without this switch, --durability or one of the four above, each seed chooses its features
+    /// add no feature to the usual set-ups; without this switch, --durability or one of the four above, each seed chooses its features
     #[argh(switch)]
     plain: bool,
     /// what runs the programs: interpreter (default), whole (the same, without preemption), or rbpf (whole programs too)
@@ -93,6 +93,9 @@ struct Options {
     /// with --exhaustive: requests of each client (default 1)
     #[argh(option, default = "Bounds::default().ops")]
     ops: u8,
+    /// with --exhaustive: reads without a lease (default 0)
+    #[argh(option, default = "Bounds::default().reads")]
+    reads: u8,
     /// with --exhaustive: the highest view (default 2)
     #[argh(option, default = "Bounds::default().view_changes")]
     view_changes: u64,
@@ -167,6 +170,11 @@ fn plan_of(options: &Options, seed: u64) -> Plan {
     if !names_features && options.durability == Durability::Seeded {
         return plan.with_seeded_features();
     }
+    let plan = if options.plain {
+        plan.in_usual_setup()
+    } else {
+        plan
+    };
     let plan = if options.encrypt {
         plan.encrypted()
     } else {
@@ -279,10 +287,14 @@ fn exhaustive(options: &Options) -> Result<bool> {
     {
         bail!("--clients: 1 to 8; --ops: at most 8; --checkpoint-ops: at least 1");
     }
+    if options.reads > 8 {
+        bail!("--reads: at most 8");
+    }
     Ok(all_states::run(&Bounds {
         replicas: options.replicas,
         clients: options.clients,
         ops: options.ops,
+        reads: options.reads,
         view_changes: options.view_changes,
         changes: options.changes.min(1),
         disk: options.disk || matches!(options.durability, Durability::Adaptive),

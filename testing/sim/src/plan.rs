@@ -99,6 +99,8 @@ pub struct Plan {
     pub(crate) backup_leases: bool,
     /// Clients let backups answer their reads.
     pub(crate) nearby_reads: bool,
+    /// Machines are paused with their clocks, which no lease survives.
+    pub(crate) freezes: bool,
 
     /// The log is on disk: no acknowledged op may be lost, whichever replicas crash.
     pub(crate) disk: bool,
@@ -315,6 +317,7 @@ impl Plan {
             lease_reads,
             backup_leases: false,
             nearby_reads: false,
+            freezes: false,
             disk,
             loses_tails: false,
             disk_delay: more.pick(&[50 * US, 500 * US, 3 * MS]),
@@ -479,6 +482,30 @@ impl Plan {
         }
     }
 
+    /// The same in the product's default set-up: disk mode, and reads without leases.
+    #[must_use]
+    pub fn in_default_setup(mut self) -> Plan {
+        self.timing.renewal = 0;
+        Plan {
+            reads: true,
+            nearby_reads: Random::new(self.seed ^ 0xdefa).chance(500),
+            lease_reads: false,
+            backup_leases: false,
+            freezes: true,
+            ..self.on_disk()
+        }
+    }
+
+    /// The same in the default set-up if the seed is even. The other seeds keep the set-up that they have drawn.
+    #[must_use]
+    pub fn in_usual_setup(self) -> Plan {
+        if self.seed.is_multiple_of(2) {
+            self.in_default_setup()
+        } else {
+            self
+        }
+    }
+
     /// The same with adaptive durability. A run in which the group reports a loss ends with the checks of that report.
     #[must_use]
     pub fn adaptive(mut self) -> Plan {
@@ -539,12 +566,13 @@ impl Plan {
         }
     }
 
-    /// The same with the features that the seed chooses. Each even seed has all those of the production set-up.
+    /// The same with the features that the seed chooses. Each even seed has all those of the default set-up, and every
+    /// other odd one all those of the set-up for speed, with adaptive durability and mostly with leases.
     #[cfg(feature = "cli")]
     #[must_use]
     pub fn with_seeded_features(mut self) -> Plan {
         let mut random = Random::new(self.seed ^ 0xfea7);
-        let is_production = self.seed.is_multiple_of(2);
+        let is_production = self.seed % 4 != 3;
         let features: [fn(Plan) -> Plan; 3] =
             [Plan::encrypted, Plan::reading_everywhere, Plan::observed];
         for feature in features {
@@ -552,13 +580,13 @@ impl Plan {
                 self = feature(self);
             }
         }
-        if is_production || random.chance(250) {
+        if self.seed % 4 == 1 || !is_production && random.chance(250) {
             self = self.adaptive();
         }
         if !is_production && random.chance(400) {
             self = self.deferring_snapshots();
         }
-        self
+        self.in_usual_setup()
     }
 
     /// The same with one client that makes one request after the other, so that the order of ops

@@ -180,6 +180,8 @@ pub struct Report {
     pub far_views: u64,
     /// Reads that clients were answered.
     pub reads: u64,
+    /// Reads that a primary answered after a probe.
+    pub probed_reads: u64,
     /// Reads that the backups' last processes took under leases.
     pub leased_at_backups: u64,
     /// Locks that were granted, keys that were seen to expire, and changes that watches reported.
@@ -448,6 +450,10 @@ fn break_things(world: &mut World) {
             asleep(world);
             continue;
         }
+        if world.plan.freezes && world.whim(120) {
+            frozen(world);
+            continue;
+        }
         if world.whim(80) {
             hand_over::in_trouble(world);
             continue;
@@ -534,6 +540,19 @@ fn asleep(world: &mut World) {
     while world.now < end && world.violation().is_none() {
         world.run_until(world.now + 10 * MS);
     }
+    world.join_network();
+}
+
+/// A primary's machine is paused while replies to its probes may wait in its socket. When it resumes, another one leads,
+/// and its own clock shows no sign of that.
+fn frozen(world: &mut World) {
+    let Some(leader) = world.leader() else {
+        return world.break_something();
+    };
+    let timing = &world.plan.timing;
+    let timeout = timing.view_change;
+    world.freeze(leader, 3 * timeout + timing.lease);
+    world.run_until(world.now + timeout);
     world.join_network();
 }
 
@@ -865,6 +884,7 @@ fn report(world: &World) -> Report {
         foreign: world.counts.foreign,
         far_views: world.counts.far_views,
         reads: world.clients.iter().map(|client| client.reads_done).sum(),
+        probed_reads: world.checks.probes.confirmed,
         coordinated: {
             let promises = &world.known.promises;
             let grants = promises.tokens().count() as u64;

@@ -287,7 +287,7 @@ fn a_damaged_log_is_moved_aside_and_got_from_the_others() {
 }
 
 #[test]
-fn reads_take_no_place_in_the_log_while_the_lease_holds_and_none_when_it_does_not() {
+fn reads_take_no_place_in_the_log_with_or_without_a_lease() {
     for leases in [false, true] {
         let mut plan = Plan::of(15, 100_000, Acceleration::All)
             .without_faults()
@@ -300,11 +300,9 @@ fn reads_take_no_place_in_the_log_while_the_lease_holds_and_none_when_it_does_no
         let done: u64 = world.clients.iter().map(|client| client.done).sum();
         let ops = world.checks.committed().last().0;
         assert!(reads > 50, "{reads} reads");
-        if leases {
-            assert!(ops < done - reads / 2, "{ops} ops for {done} requests");
-        } else {
-            assert!(ops >= done, "{ops} ops for {done} requests");
-        }
+        assert!(ops < done - reads / 2, "{ops} ops for {done} requests");
+        let probed = world.checks.probes.confirmed;
+        assert_eq!(probed > reads / 2, !leases, "{probed} of {reads} reads");
     }
 }
 

@@ -70,7 +70,10 @@ pub fn run_service(
     service: Rc<dyn Service>,
     programs: &Rc<Programs>,
 ) -> Result<Report, Failure> {
-    let plan = plan_for(Plan::of(seed, 0, Acceleration::Seeded), levels, service);
+    let mut plan = plan_for(Plan::of(seed, 0, Acceleration::Seeded), levels, service);
+    if seed < ADAPTIVE_SEEDS {
+        plan = plan.in_usual_setup();
+    }
     if !trace {
         return run(&plan, programs);
     }

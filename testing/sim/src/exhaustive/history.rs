@@ -29,6 +29,10 @@ const ONCE: Rule = Rule {
     name: "a request has one place in the order, and a retry hears the same",
     source: "VR Revisited 4.1 (client table); docs/internals/protocol.md rule 7",
 };
+const FRESH: Rule = Rule {
+    name: "a read sees all that any client had seen when it arrived",
+    source: "docs/internals/protocol.md rule 57",
+};
 const REMEMBERED: Rule = Rule {
     name: "who is normal in a view has what it acknowledged in it",
     source: "docs/internals/fast-path.md R1; docs/internals/protocol.md rule 5",
@@ -53,6 +57,10 @@ pub(super) struct History {
     only_synced: bool,
     /// The replies to clients: client, number, place.
     replies: Vec<(u8, u8, u8)>,
+    /// For each read that has arrived, how many ops it has to see; 0 once it has ended.
+    reads: Vec<u8>,
+    /// The most ops that a read has seen.
+    most_read: u8,
     /// A request was taken. Until then all clients are alike, so the first request is the first
     /// client's.
     pub(super) begun: bool,
@@ -70,6 +78,11 @@ impl History {
     pub(super) fn answered(&self, client: u8) -> u8 {
         let own = self.replies.iter().filter(|reply| reply.0 == client);
         own.map(|reply| reply.1).max().unwrap_or_default()
+    }
+
+    /// How many reads have arrived.
+    pub(super) fn reads(&self) -> usize {
+        self.reads.len()
     }
 
     /// How many ops are committed.
@@ -161,7 +174,20 @@ impl History {
                 }
             }
             ack @ (Seen::Acknowledged { .. } | Seen::Held { .. }) => self.note_ack(node, ack),
-            Seen::TailLost | Seen::Lost { .. } | Seen::Replied { .. } if self.only_synced => {}
+            Seen::ReadBegan => {
+                let places = self.replies.iter().map(|reply| reply.2);
+                self.reads.push(places.fold(self.most_read, u8::max));
+            }
+            Seen::TailLost | Seen::Lost { .. } | Seen::Replied { .. } | Seen::ReadEnded { .. }
+                if self.only_synced => {}
+            Seen::ReadEnded { number, ops } => {
+                let least = std::mem::take(&mut self.reads[usize::from(*number)]);
+                if *ops < least {
+                    let text = format!("read {number} at replica {node} sees {ops} of {least} ops");
+                    return broken(FRESH, text);
+                }
+                self.most_read = self.most_read.max(*ops);
+            }
             Seen::TailLost => self.is_tail_lost = true,
             Seen::Lost { after } => {
                 let left = after.0 as usize;
@@ -173,6 +199,8 @@ impl History {
                 }
                 self.committed.truncate(left);
                 self.replies.retain(|reply| usize::from(reply.2) <= left);
+                self.reads.fill(0);
+                self.most_read = 0;
             }
             Seen::Replied {
                 client,

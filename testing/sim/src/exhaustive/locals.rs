@@ -89,6 +89,7 @@ impl Locals {
             on_disk: self.bounds.disk,
             is_adaptive: self.bounds.adaptive,
             has_permissions: self.bounds.permissions,
+            has_reads: self.bounds.reads > 0,
         };
         let outcome = Node::bootstrapped(index, shape, &self.choices);
         let who = usize::from(index);

@@ -22,7 +22,7 @@ use electrode_wire::{Key, Question};
 use super::choices::Choices;
 use super::memory::Shared;
 use super::program::{Program, Verdict};
-use super::sequence::{Sequence, op};
+use super::sequence::{READ, Sequence, op};
 use crate::checks::{Violation, tail};
 
 use log_disk::{LogDisk, WRITTEN};
@@ -55,6 +55,8 @@ pub(super) enum Event {
     Program(u8),
     /// A client's request reaches it.
     Request(u8, u8),
+    /// The read with this number reaches it.
+    Read(u8),
     /// An operator takes the last replica's vote.
     Change,
     /// An operator lets the view after this one start without this voter.
@@ -102,6 +104,10 @@ pub(super) enum Seen {
     Lost { after: OpNumber },
     /// A client hears its op's place in the order.
     Replied { client: u8, number: u8, place: u8 },
+    /// A read arrives.
+    ReadBegan,
+    /// The read with this number has seen this many ops.
+    ReadEnded { number: u8, ops: u8 },
 }
 
 /// One way in which an event can end.
@@ -128,6 +134,7 @@ pub(super) struct Shape {
     pub(super) on_disk: bool,
     pub(super) is_adaptive: bool,
     pub(super) has_permissions: bool,
+    pub(super) has_reads: bool,
 }
 
 /// The data that outlives a process.
@@ -273,6 +280,9 @@ impl Node {
         let mut driver = Driver::new(setup, Time(0), ENTROPY).expect("nothing is restored");
         // The seeds test how sessions begin. Here all of them are registered from the start.
         driver.begin_with_sessions(SESSIONS);
+        if shape.has_reads {
+            driver.begin_with_read_probes();
+        }
         let log_disk = shape.on_disk.then(|| LogDisk::new(kept.log));
         Node {
             shape,
@@ -345,6 +355,18 @@ impl Node {
                         request: RequestNumber(u64::from(*number)),
                     },
                     op: op(*client, *number).as_slice().into(),
+                };
+                self.turn(&mut making, now, Some(received), choices)
+            }
+            Event::Read(number) => {
+                making.seen.push(Seen::ReadBegan);
+                let received = Received::Request {
+                    question: Question {
+                        client: ClientId(RequestNumber::READS),
+                        token: Token(0),
+                        request: RequestNumber(RequestNumber::READS + u64::from(*number)),
+                    },
+                    op: READ.into(),
                 };
                 self.turn(&mut making, now, Some(received), choices)
             }

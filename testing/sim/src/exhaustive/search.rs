@@ -263,6 +263,11 @@ impl<const N: usize> Search<N> {
                 }
                 next.history = self.histories.begun(group.history);
             }
+            Event::Read(number)
+                if usize::from(number) != self.histories.history(group.history).reads() =>
+            {
+                return Ok(None);
+            }
             Event::Retry => next.spent.resends += 1,
             Event::Frame { full: true, .. } => next.spent.around += 1,
             Event::Deliver(_, ref message) if of_the_fast_path(message) => next.spent.around += 1,

@@ -12,6 +12,9 @@ pub(super) fn op(client: u8, number: u8) -> [u8; 2] {
     [client, number]
 }
 
+/// The op that reads how many ops were executed.
+pub(super) const READ: &[u8] = b"?";
+
 impl StateMachine for Sequence {
     type Snapshot = Vec<u8>;
 
@@ -26,6 +29,14 @@ impl StateMachine for Sequence {
         );
         self.0.push((client, number));
         vec![u8::try_from(self.0.len()).expect("few ops")]
+    }
+
+    fn is_read(&self, op: &[u8]) -> bool {
+        op == READ
+    }
+
+    fn read(&self, op: &[u8]) -> Option<Vec<u8>> {
+        (op == READ).then(|| vec![u8::try_from(self.0.len()).expect("few ops")])
     }
 
     fn snapshot(&self) -> Vec<u8> {

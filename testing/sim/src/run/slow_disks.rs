@@ -68,7 +68,7 @@ pub fn run_slow_disks(seed: u64, programs: &Rc<Programs>) -> Result<Report, Fail
     if has_checkpoints {
         plan.limits.checkpoint_ops = 8;
     }
-    // Reads go through the log, and their clients repeat them.
+    // Reads wait for no disk, unless the primary is new.
     plan.reads = seed.is_multiple_of(2);
     let fast = random.chance(400).then(|| random.index(replicas));
     guarded_by(&plan, programs, false, &mut None, |world| {

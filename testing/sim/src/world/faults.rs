@@ -232,6 +232,19 @@ impl World {
         }
     }
 
+    /// Pauses a whole machine, and runs the others meanwhile. Its clock stands still, as that of a KVM guest often does,
+    /// and it resumes cut off from the other replicas.
+    pub(crate) fn freeze(&mut self, node: usize, length: u64) {
+        let end = self.now + length;
+        let frozen_at = self.machines[node].clock.at(self.now);
+        self.isolate(node);
+        self.pause(node, end + 1);
+        self.run_until(end);
+        self.fault(Some(node), || "its clock stood still".to_owned());
+        let clock = &mut self.machines[node].clock;
+        clock.offset -= clock.at(end) - frozen_at;
+    }
+
     fn attach(&mut self, node: usize, attached: bool) {
         self.fault(Some(node), || format!("programs attached: {attached}"));
         if let Some(process) = self.process(node) {

@@ -8,6 +8,7 @@ const QUIET: Bounds = Bounds {
     replicas: 3,
     clients: 1,
     ops: 1,
+    reads: 0,
     view_changes: 0,
     changes: 0,
     crashes: 0,
@@ -88,6 +89,39 @@ fn a_program_that_stands_still_and_a_view_change_at_any_moment() {
     });
     assert_eq!(explored.highest, (1, 1));
     assert!(explored.states > 30_000, "{explored:?}");
+}
+
+/// No time passes in the search, so a primary may have been paused for any time before a step.
+#[test]
+fn two_reads_and_a_view_change_at_any_moment() {
+    let explored = all_hold(Bounds {
+        reads: 2,
+        view_changes: 1,
+        ..QUIET
+    });
+    assert_eq!(explored.highest, (1, 1), "no read is an op");
+}
+
+#[test]
+fn a_read_with_a_crash_and_a_view_change_on_disk() {
+    let explored = all_hold(Bounds {
+        reads: 1,
+        view_changes: 1,
+        crashes: 1,
+        disk: true,
+        ..QUIET
+    });
+    assert_eq!(explored.highest, (1, 1), "no read is an op");
+}
+
+#[test]
+fn a_read_and_a_change_of_the_members_at_any_moment() {
+    let explored = all_hold(Bounds {
+        reads: 1,
+        changes: 1,
+        ..QUIET
+    });
+    assert_eq!(explored.highest.0, 2, "the request and the change");
 }
 
 /// In disk mode any f + 1 durable copies decide, and all replicas may be down at once.

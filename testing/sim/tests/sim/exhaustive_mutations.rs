@@ -11,6 +11,7 @@ const SMALL: Bounds = Bounds {
     replicas: 3,
     clients: 1,
     ops: 1,
+    reads: 0,
     view_changes: 1,
     changes: 0,
     crashes: 0,
@@ -26,6 +27,7 @@ const SMALL: Bounds = Bounds {
 };
 
 const AROUND: Bounds = Bounds { around: 1, ..SMALL };
+const READS: Bounds = Bounds { reads: 2, ..SMALL };
 const CRASH: Bounds = Bounds {
     crashes: 1,
     ..SMALL
@@ -100,6 +102,8 @@ const NOTICED: &[(Rule, Bounds)] = &[
     (Rule::LearnersHaveNoVote, CHANGE),
     (Rule::ReceiptsNeedSpare, ADAPTIVE),
     (Rule::HeldIsNotDurable, ADAPTIVE),
+    (Rule::ProbeAfterArrival, READS),
+    (Rule::ReadAfterInherited, READS),
 ];
 
 #[test]

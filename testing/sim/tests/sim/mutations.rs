@@ -125,6 +125,18 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             electrode_sim::run_hung_disks(seed, programs).err()
         }
         Some(Rule::GroupBeginsAtFoundersLevel) => electrode_sim::run_founders(seed, programs).err(),
+        Some(
+            Rule::ProbeAfterArrival
+            | Rule::ProbeQuorum
+            | Rule::ProbeConfirmedByVoters
+            | Rule::ProbeOfOwnView
+            | Rule::ProbeRepeated
+            | Rule::RepeatedProbeReachesProcess
+            | Rule::ReadAfterInherited,
+        ) => {
+            let plan = Plan::of(seed, 500, Acceleration::Seeded);
+            run(&plan.in_default_setup(), programs).err()
+        }
         Some(Rule::IndexByQuorum) => electrode_sim::run_cut_off_pair(seed, programs).err(),
         Some(Rule::LateHolderRefused) => electrode_sim::run_failed_holder(seed, programs).err(),
         Some(Rule::WritesWaitForPeer) => {

@@ -181,7 +181,7 @@ fn a_hundred_groups_survive_their_faults_and_work_again() {
 
 fn survive_all_kinds_of_faults(seeds: u64) {
     let plan = |seed| Plan::of(seed, 500, Acceleration::Seeded);
-    let reports = all_hold(plan, "--plain ", seeds);
+    let reports = all_hold(|seed| plan(seed).in_usual_setup(), "--plain ", seeds);
     assert!(reports.iter().all(|report| all_ended(report, 500)));
     // Kernels really store ops, disks are really used, and each of these faults happens.
     let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum::<u64>();
@@ -201,7 +201,17 @@ fn survive_all_kinds_of_faults(seeds: u64) {
     // What a thousand seeds have to exceed. Fewer seeds have to exceed their share, so a hundred
     // still have every fault.
     let coverage = [
-        ("groups on disk", sum(|it| it.on_disk.into()), 200),
+        ("groups on disk", sum(|it| it.on_disk.into()), 500),
+        (
+            "groups in memory",
+            sum(|report| (!report.on_disk).into()),
+            200,
+        ),
+        (
+            "reads after a probe",
+            sum(|report| report.probed_reads),
+            30_000,
+        ),
         ("groups of five", sum(|it| (it.replicas == 5).into()), 100),
         ("groups of seven", sum(|it| (it.replicas == 7).into()), 30),
         ("reads", sum(|it| it.reads), 50_000),

@@ -115,6 +115,7 @@ impl Locals {
             let requests = (0..self.bounds.clients)
                 .flat_map(|client| (1..=self.bounds.ops).map(move |number| (client, number)));
             events.extend(requests.map(|(client, number)| Event::Request(client, number)));
+            events.extend((0..self.bounds.reads).map(Event::Read));
         }
         if own.leads && own.node.core().epoch().number < self.bounds.changes {
             events.push(Event::Change);
@@ -294,6 +295,7 @@ fn spends(event: &Event) -> u8 {
         Event::Deliver(_, message) if of_the_fast_path(message) => 1,
         Event::Retry => 2,
         Event::Request(client, number) => 3 + 16 * client + number,
+        Event::Read(number) => 200 + number,
         Event::Change => u8::MAX,
         _ => 0,
     }

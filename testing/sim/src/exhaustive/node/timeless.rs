@@ -14,7 +14,8 @@ use electrode_fastpath::host::Host;
 use electrode_vr::message::{PreVote, PrepareHeld, PrepareOk};
 use electrode_vr::{
     ClientId, Effect, Epoch, FastPathCommand, LifeSign, Message, Nonce, Note, OpNumber, Prepare,
-    Promise, ReplicaId, Reply, Role, Snapshot, Status, TailWrite, Time, UnixTime, View, Write,
+    Promise, ReplicaId, Reply, RequestNumber, Role, Snapshot, Status, TailWrite, Time, UnixTime,
+    View, Write,
 };
 use electrode_wire::admission::Refusal;
 
@@ -108,7 +109,11 @@ impl Making {
         let said = |seen: &Seen| {
             matches!(
                 seen,
-                Seen::Acknowledged { .. } | Seen::Held { .. } | Seen::Replied { .. }
+                Seen::Acknowledged { .. }
+                    | Seen::Held { .. }
+                    | Seen::Replied { .. }
+                    | Seen::ReadBegan
+                    | Seen::ReadEnded { .. }
             )
         };
         let mut latest = self.seen.split_off(self.step_began);
@@ -314,6 +319,17 @@ impl Observer for Timeless<'_> {
                     let verdict = self.acknowledged(last_op);
                     self.making.require(durable::RULE, verdict);
                 }
+            }
+            Effect::Reply {
+                client,
+                request,
+                reply: Reply::Done(bytes),
+                ..
+            } if *client != ClientId::GROUP && request.is_read() => {
+                self.making.seen.push(Seen::ReadEnded {
+                    number: u8::try_from(request.0 - RequestNumber::READS).expect("few reads"),
+                    ops: bytes[0],
+                });
             }
             Effect::Reply {
                 client,

@@ -9,6 +9,7 @@ const QUIET: Bounds = Bounds {
     replicas: 3,
     clients: 1,
     ops: 1,
+    reads: 0,
     view_changes: 0,
     changes: 0,
     crashes: 0,
