@@ -52,6 +52,7 @@ spec:
             - $(DURABILITY)
             - --state-dir
             - /var/lib/electrode/state
+            # It closes the native port also if config.txt lacks `encrypt`.
             - --require-client-key
             # `[::]` takes IPv4 and IPv6.
             - --resp
@@ -107,7 +108,10 @@ spec:
           resources:
             requests:
               cpu: "1"
-              memory: 512Mi
+              memory: 1Gi
+            # The store's own limit follows from this one.
+            limits:
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

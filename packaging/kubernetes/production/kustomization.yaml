@@ -1,14 +1,9 @@
-# The set-up of docs/operating/production.md: adaptive durability, a memory limit, read leases, encryption, TLS and Sentinel.
+# The set-up of docs/operating/production.md: the base with TLS, Sentinel, and more memory and disk.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: electrode
 resources:
   - ../sentinel
-configMapGenerator:
-  - name: electrode
-    behavior: replace
-    files:
-      - config.txt
 patches:
   - patch: |
       apiVersion: apps/v1
@@ -24,10 +19,6 @@ patches:
                   # Three quarters of the container's memory.
                   - name: MEMORY_LIMIT_MIB
                     value: "1536"
-                  - name: DURABILITY
-                    value: adaptive
-                  - name: RUNTIME_DIRECTORY
-                    value: /run/electrode
                   # Sentinel gives clients this name, which the certificate has.
                   - name: POD
                     valueFrom:
@@ -38,14 +29,7 @@ patches:
                     memory: 2Gi
                   limits:
                     memory: 2Gi
-                volumeMounts:
-                  - name: unsynced
-                    mountPath: /run/electrode
             volumes:
-              # It keeps the unsynced writes when the container restarts.
-              - name: unsynced
-                emptyDir:
-                  medium: Memory
               - name: credentials
                 secret:
                   items:
@@ -61,9 +45,6 @@ patches:
       - op: replace
         path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage
         value: 8Gi
-      - op: add
-        path: /spec/template/spec/containers/0/args/-
-        value: --read-leases
       - op: add
         path: /spec/template/spec/containers/0/args/-
         value: --memory-limit-mib
