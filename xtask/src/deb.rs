@@ -101,8 +101,8 @@ const CONFIGURATION: &[&str] = &[
     "/etc/ufw/applications.d/electrode",
 ];
 
-/// The scripts that dpkg runs before and after its steps, from `packaging/debian`.
-const SCRIPTS: &[&str] = &["postinst", "prerm", "postrm"];
+/// The scripts that dpkg runs before and after its steps. A package has those in `packaging/debian`.
+const SCRIPTS: &[&str] = &["preinst", "postinst", "prerm", "postrm"];
 
 /// build the Debian package of the release binary into `debian` of the target folder
 #[derive(FromArgs, Debug)]
@@ -140,6 +140,17 @@ pub(crate) fn package(
     version: &str,
     compressor: &str,
 ) -> Result<PathBuf> {
+    package_of(&root(), binary, folder, version, compressor)
+}
+
+/// The same with the files of another source tree, such as an earlier release's.
+pub(crate) fn package_of(
+    source: &Path,
+    binary: &Path,
+    folder: &Path,
+    version: &str,
+    compressor: &str,
+) -> Result<PathBuf> {
     let tree = folder.join("tree");
     let _ = fs::remove_dir_all(&tree);
     place(
@@ -149,7 +160,7 @@ pub(crate) fn package(
         0o755,
     )?;
     for (to, from, mode) in FILES {
-        let content = fs::read(root().join(from)).with_context(|| (*from).to_owned())?;
+        let content = fs::read(source.join(from)).with_context(|| (*from).to_owned())?;
         place(&tree, to, &content, *mode)?;
     }
     documents::add(binary, &tree)?;
@@ -160,7 +171,10 @@ pub(crate) fn package(
     let configuration = CONFIGURATION.join("\n") + "\n";
     place(&tree, "DEBIAN/conffiles", configuration.as_bytes(), 0o644)?;
     for script in SCRIPTS {
-        let from = root().join("packaging/debian").join(script);
+        let from = source.join("packaging/debian").join(script);
+        if !from.exists() {
+            continue;
+        }
         let content = fs::read(&from).with_context(|| from.display().to_string())?;
         place(&tree, &format!("DEBIAN/{script}"), &content, 0o755)?;
     }
@@ -356,12 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_takes_state_and_key_and_a_removal_neither() {
+    fn a_purge_takes_state_and_secrets_and_a_removal_neither() {
         let machine = tempfile::tempdir().unwrap();
         let machine = machine.path();
         let ours = [
             "var/lib/private/electrode/promise",
             "etc/electrode/group-key",
+            "etc/electrode/resp-users",
         ];
         for file in ours {
             place(machine, file, b"x", 0o600).unwrap();
