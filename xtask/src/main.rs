@@ -11,9 +11,9 @@ mod deb;
 mod edges;
 mod group;
 mod install;
-mod kubernetes;
 mod nix;
 mod packages;
+mod packaging;
 mod python;
 mod redis;
 mod reproduce;
@@ -50,7 +50,7 @@ enum Task {
     Nix(nix::Nix),
     Deb(deb::Deb),
     Install(install::Install),
-    Kubernetes(kubernetes::Kubernetes),
+    Kubernetes(packaging::Kubernetes),
     Reproduce(reproduce::Reproduce),
     Redis(redis::Redis),
     Sim(Sim),
@@ -121,7 +121,7 @@ fn main() -> ExitCode {
         Task::Nix(arguments) => nix::run(&arguments),
         Task::Deb(arguments) => deb::run(&arguments),
         Task::Install(_) => install::run(),
-        Task::Kubernetes(_) => kubernetes::run(),
+        Task::Kubernetes(_) => packaging::kubernetes(),
         Task::Reproduce(_) => reproduce::run(),
         Task::Redis(arguments) => redis::run(&arguments),
         Task::Sim(_) => sim::run(&[]),

@@ -45,6 +45,8 @@ const ALL: &[&str] = &[
     UPGRADES[1],
     UPGRADES[2],
     UPGRADES[3],
+    // It builds an earlier release too.
+    "xtask/xtask::packaging::tests::an_open_group_upgrades",
     // These run the benchmarks, which no user's program depends on.
     "cli/system::bench::",
     // The gate runs the first 100 of these seeds.
@@ -134,6 +136,7 @@ const GATE: &[&str] = &[
     "sim/sim::seeds::a_hundred",
     "store/store::twin::",
     "xtask/xtask::deb::tests::the_package_of_this_build",
+    "xtask/xtask::packaging::tests::defaults::",
     // They need other programs: shells, a browser, Redis's clients for Python and Node.
     "cli/system::cli::completions::fish",
     "cli/system::cli::completions::zsh",
