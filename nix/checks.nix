@@ -59,10 +59,11 @@ let
   };
 
   # The large checks run one after the other, whatever `max-jobs` is: together they would exhaust a laptop's memory,
-  # and their timeouts. Each has the one before it among its inputs.
+  # and their timeouts. Each has the one before it among its inputs. The VM tests are last, since they need KVM.
   order = [
     "package"
     "tests"
+    "clippy"
     "vm-boot"
     "vm-group"
     "vm-failover"
@@ -70,8 +71,6 @@ let
     "vm-power-cut"
     "vm-production"
     "vm-shards"
-    # A newer compiler has new lints, which mustn't hold back the others.
-    "clippy"
   ];
   before = builtins.listToAttrs (
     builtins.genList (place: {

@@ -50,6 +50,7 @@ let
 
   lib = standIn.lib // {
     inherit mapAttrs;
+    makeBinPath = packages: builtins.concatStringsSep ":" (map (package: "${package}/bin") packages);
     mkDefault = value: value;
     mkForce = value: value;
     mkAfter = map (item: {
@@ -120,8 +121,11 @@ let
       runCommand =
         name: _: _:
         name;
+      emptyFile = "/empty";
+      nixfmt = "nixfmt";
       runtimeShell = "/bin/sh";
       writeText = name: _: "/nix/store/${name}";
+      writeShellScript = _: text: text;
       writeShellScriptBin = _: text: text;
       testers.runNixOSTest = test: test // { outPath = "/${test.name}"; };
       linkFarm = _: links: links;
@@ -130,6 +134,8 @@ let
         arguments
         // {
           outPath = toString file;
+          meta.description = "";
+          tools = [ ];
           overrideAttrs =
             change:
             let
@@ -150,6 +156,8 @@ let
 
   checks = self.checks.x86_64-linux;
   tests = removeAttrs self.legacyPackages.x86_64-linux [ "checks-without-kvm" ];
+  # These checks evaluate a whole NixOS system, and have no inputs.
+  needNixpkgs = [ "module" ];
   vmChecks = attrValues (lib.filterAttrs (name: _: lib.hasPrefix "vm-" name) checks);
   # The length of the chain of VM checks that wait for this one.
   followers =
@@ -158,6 +166,14 @@ let
       next = filter (test: lib.hasInfix "# ${check}\n" test.testScript) vmChecks;
     in
     if next == [ ] then 0 else 1 + followers (head next);
+  # Whether Nix needs KVM for a check: it is a VM test, or has one among its inputs at any depth.
+  needsKvm =
+    check:
+    isAttrs check
+    && (
+      check ? testScript || any needsKvm (concatMap toList (attrValues (removeAttrs check [ "src" ])))
+    );
+  toList = value: if isList value then value else [ value ];
   buildsOf = test: test.nodes.replica0.systemd.tmpfiles.rules or [ ];
   packagesOf = node: node.environment.systemPackages;
   locked = (lib.importJSON ../flake.lock).nodes.root.inputs;
@@ -183,7 +199,14 @@ let
     "checks.tests has a bash with `complete`" =
       elem "bashInteractive-commands" checks.tests.nativeBuildInputs;
     "`nix flake check` runs its VM tests one at a time, after the other tests" =
-      vmChecks != [ ] && followers checks.tests == builtins.length vmChecks;
+      vmChecks != [ ]
+      && any (check: followers check == builtins.length vmChecks) [
+        checks.tests
+        checks.clippy
+      ];
+    "only the checks vm-* need KVM" = all (name: needsKvm checks.${name} == lib.hasPrefix "vm-" name) (
+      attrNames (removeAttrs checks needNixpkgs)
+    );
     "a VM test that is built by its name waits for no other" = all (
       test: !lib.hasInfix "# /electrode-" test.testScript
     ) (attrValues tests);
@@ -246,6 +269,9 @@ let
       image: any (lib.hasPrefix "console=ttyAMA0") image.boot.kernelParams
     ) arm;
     "the ISO boots from USB" = iso.isoImage.makeUsbBootable;
+    "the ISO's replica waits for the disk that holds its state directory" =
+      iso.fileSystems ? "/var/lib/private/${iso.systemd.services.electrode.serviceConfig.StateDirectory}"
+      && elem "var-lib-private-electrode.mount" iso.systemd.services.electrode.after;
   };
 in
 {
@@ -255,5 +281,6 @@ in
     inherit (test) testScript;
     machines = attrNames test.nodes;
   }) tests;
+  outputs = self;
   imageUnit = disk.systemd.services.electrode;
 }

@@ -27,6 +27,16 @@ let
           nixpkgs.hostPlatform = system;
           isoImage.makeEfiBootable = true;
           isoImage.makeUsbBootable = true;
+          # The root file system is in memory. Without this disk the machine still boots, and start-replica.sh refuses.
+          fileSystems."/var/lib/private/electrode" = {
+            device = "/dev/disk/by-label/electrode";
+            fsType = "ext4";
+            options = [
+              "nofail"
+              "x-systemd.device-timeout=30s"
+            ];
+          };
+          systemd.services.electrode.after = [ "var-lib-private-electrode.mount" ];
         }
       ];
     }).config.system.build.isoImage;
