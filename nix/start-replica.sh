@@ -30,21 +30,36 @@ for name in config index; do
         refuse "$name" "missing; pass it to the machine or write /etc/credstore/electrode.$name"
 done
 
-# The text of a credential without comments and carriage returns.
+# The text of a credential, by the reader that the command has for all files that people edit.
 text() {
-    [ ! -e "$credentials/electrode.$1" ] || sed -E 's/\r//g; s/(^|[[:space:]])#.*//' "$credentials/electrode.$1"
+    [ ! -e "$credentials/electrode.$1" ] ||
+        "$electrode" check --print "$credentials/electrode.$1" || refuse "$1" "invalid; correct it"
 }
+index=$(text index)
+options=$(text options)
 
 # Words are split at white space, and never expanded.
 set -f
-index=$(printf '%s ' $(text index))
+index=$(printf '%s ' $index)
 index=${index% }
 case $index in
 '' | *[!0-9]*) refuse index "\"$index\" is not a number; give this replica's place in electrode.config, from 0" ;;
 esac
 
-"$electrode" check --config "$credentials/electrode.config" > /dev/null || refuse config "invalid; correct it"
-# Commands on this machine read this copy.
-cat "$credentials/electrode.config" > "$RUNTIME_DIRECTORY/config.txt"
+# A log in memory would count as one on disk, and a reboot of a majority would lose acknowledged writes.
+case $(stat -L -f -c %T "$STATE_DIRECTORY") in
+tmpfs | ramfs)
+    case $(printf ' %s ' $options | tr -s ' =' ' ') in
+    *' --durability memory '*) ;;
+    *) refuse options "$STATE_DIRECTORY is in memory, so a reboot would lose the log; attach a disk with an ext4 file system labelled electrode and reboot, or accept the loss with --durability memory" ;;
+    esac
+    ;;
+esac
 
-exec "$electrode" replica --config "$RUNTIME_DIRECTORY/config.txt" --index "$index" $(text options)
+"$electrode" check --config "$credentials/electrode.config" > /dev/null || refuse config "invalid; correct it"
+# Commands on this machine read this copy, and find the key beside it.
+cat "$credentials/electrode.config" > "$RUNTIME_DIRECTORY/config.txt"
+rm -f "$RUNTIME_DIRECTORY/group-key"
+[ ! -e "$credentials/electrode.group-key" ] || cat "$credentials/electrode.group-key" > "$RUNTIME_DIRECTORY/group-key"
+
+exec "$electrode" replica --config "$RUNTIME_DIRECTORY/config.txt" --index "$index" $options

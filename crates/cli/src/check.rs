@@ -1,11 +1,12 @@
 //! `electrode check`: checks a configuration file.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use argh::FromArgs;
 use electrode_config::Config;
+use electrode_config::text::{self, Comments};
 
 use crate::arguments::config_path;
 
@@ -20,9 +21,28 @@ pub(crate) struct Check {
     /// the configuration file (default: $ELECTRODE_CONFIG, then ./config.txt)
     #[argh(option)]
     config: Option<PathBuf>,
+
+    /// instead, print this file as Electrode reads its configuration: in UTF-8, with LF as the line end, and without
+    /// comments. Scripts can read edited files of their own that way
+    #[argh(option)]
+    print: Option<PathBuf>,
+}
+
+fn print(file: &Path) -> ExitCode {
+    let text = text::read(file, Comments::Anywhere);
+    match text.and_then(|text| std::io::stdout().write_all(text.as_bytes())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{}: {error}", file.display());
+            ExitCode::FAILURE
+        }
+    }
 }
 
 pub(crate) fn run(arguments: Check) -> ExitCode {
+    if let Some(file) = &arguments.print {
+        return print(file);
+    }
     let path = config_path(arguments.config);
     let config = match Config::load(&path) {
         Ok(config) => config,

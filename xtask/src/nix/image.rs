@@ -38,6 +38,7 @@ const WRONG: &[(&str, Option<&str>, &str)] = &[
     ),
     ("options", Some("--durabilty disk"), "--durabilty"),
     ("options", Some("--app $(true)"), "$(true)"),
+    ("options", Some("--app\0"), "electrode.options: invalid"),
 ];
 
 pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
@@ -51,25 +52,10 @@ pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
             Some(text) => fs::write(file, text)?,
             None => fs::remove_file(file)?,
         }
-        // A replica that starts after all must not run for ever.
-        let mut bounded = Command::new("timeout");
-        bounded
-            .arg("120")
-            .arg(start.get_program())
-            .args(start.get_args());
-        bounded.envs(
-            start
-                .get_envs()
-                .filter_map(|(name, value)| Some((name, value?))),
-        );
-        let output = bounded.output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(
-            output.status.code() == Some(2) && error.contains(expected),
-            "electrode.{name} as {text:?}: expected exit code 2 and {expected:?}, got {}: {error}",
-            output.status
-        );
+        refuses(&[], &start, expected).with_context(|| format!("electrode.{name} as {text:?}"))?;
     }
+    every_form_has_the_flags(binary, &directory.join("forms"))?;
+    a_log_needs_a_disk(binary, &directory.join("iso"))?;
     let machine = |index: u8| provision(binary, &directory.join(index.to_string()), index);
     let key = directory.join("client-key");
     fs::write(&key, format!("admin {KEY}\n"))?;
@@ -81,6 +67,79 @@ pub(super) fn check(binary: &Path, directory: &Path) -> Result<()> {
     let copy = directory.join("0/config.txt");
     output_of(Command::new(binary).args(["check", "--config"]).arg(copy))?;
     Ok(fs::remove_dir_all(directory)?)
+}
+
+/// Runs `start` behind the words of `wrapper`. It has to exit with code 2, and an error that contains `expected`.
+fn refuses(wrapper: &[&str], start: &Command, expected: &str) -> Result<()> {
+    // A replica that starts after all must not run for ever.
+    let mut bounded = Command::new("timeout");
+    bounded.arg("120").args(wrapper);
+    bounded.arg(start.get_program()).args(start.get_args());
+    let variables = start.get_envs();
+    bounded.envs(variables.filter_map(|(name, value)| Some((name, value?))));
+    let output = bounded.output()?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.code() == Some(2) && error.contains(expected),
+        "expected exit code 2 and {expected:?}, got {}: {error}",
+        output.status
+    );
+    Ok(())
+}
+
+/// The index and the flags arrive in each form that editors save. The replica's refusal of the last flag shows that.
+fn every_form_has_the_flags(binary: &Path, machine: &Path) -> Result<()> {
+    let encodings: [fn(&str) -> Vec<u8>; 2] = [
+        |text| text.into(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ];
+    let start = provision(binary, machine, 0)?;
+    for encode in encodings {
+        for mark in ["", "\u{feff}"] {
+            for end in ["\n", "\r\n", "\r"] {
+                let options = format!("{mark}--app kv # first{end}--timeout-factor 101{end}");
+                fs::write(machine.join("electrode.options"), encode(&options))?;
+                fs::write(
+                    machine.join("electrode.index"),
+                    encode(&format!("{mark}0{end}")),
+                )?;
+                refuses(&[], &start, "--timeout-factor 101")
+                    .with_context(|| format!("electrode.options as {:?}", encode(&options)))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// On the ISO without a disk, the state directory is in memory. Only memory mode gets as far as the replica.
+fn a_log_needs_a_disk(binary: &Path, machine: &Path) -> Result<()> {
+    let mount = r#"mount -t tmpfs tmpfs "$STATE_DIRECTORY" && exec "$@""#;
+    let in_memory = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        mount,
+        "sh",
+    ];
+    let start = provision(binary, machine, 0)?;
+    for (flags, expected) in [
+        ("", "attach a disk"),
+        ("--durability disk", "attach a disk"),
+        (
+            "--durability adaptive # --durability memory",
+            "attach a disk",
+        ),
+        ("--durability\n  memory", "--timeout-factor 101"),
+        ("--durability=memory", "--timeout-factor 101"),
+    ] {
+        let options = format!("--timeout-factor 101 {flags}");
+        fs::write(machine.join("electrode.options"), options)?;
+        refuses(&in_memory, &start, expected)
+            .with_context(|| format!("without a disk, {flags:?}"))?;
+    }
+    Ok(())
 }
 
 /// The error in a case of [`WRONG`] shows that the script has passed the credential on.
@@ -112,7 +171,7 @@ fn every_credential_has_a_case() -> Result<()> {
 
 /// Writes a machine's credentials, as editors leave them. Returns the command that its unit runs.
 fn provision(binary: &Path, machine: &Path, index: u8) -> Result<Command> {
-    fs::create_dir_all(machine)?;
+    fs::create_dir_all(machine.join("state/lost+found"))?;
     for (name, text) in [
         ("config", group::configuration()),
         ("index", format!(" {index}\r\n")),
