@@ -1,8 +1,9 @@
 //! `cargo xtask nix` checks the Nix files as far as that is possible without nixpkgs. It evaluates
 //! the modules against the stand-in in `nix/`, and compares the resulting units and config.txt with
-//! golden files. Then systemd and the `electrode` binary check them.
+//! golden files. Then systemd and the `electrode` binary check them, and the derivations' scripts run.
 
 mod alerts;
+mod builds;
 mod disk;
 mod image;
 pub(crate) mod inputs;
@@ -76,6 +77,9 @@ pub(crate) fn run(arguments: &Nix) -> Result<()> {
     evaluate("vm-manual-debian.nix")?;
     let folder = target()?.join("nix");
     inputs::check_files(&binary)?;
+    with_tool("cargo-auditable", builds::CARGO_AUDITABLE, |tool| {
+        builds::check(&binary, tool, &folder.join("builds"))
+    })?;
     settings_checks(&cases["settingsChecks"], &binary, &folder)?;
     special_arguments(&cases["arguments"], &folder)?;
     let mut units_and_configs = rendered;

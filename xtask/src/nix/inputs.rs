@@ -20,9 +20,13 @@ pub(crate) fn commands() -> Result<Vec<String>> {
     Ok(packages.values().flat_map(strings).collect())
 }
 
+pub(super) fn files() -> Result<Vec<String>> {
+    Ok(strings(&read()?["files"]))
+}
+
 /// Checks that the package has every file from which cargo has built `binary`.
 pub(super) fn check_files(binary: &Path) -> Result<()> {
-    let files = strings(&read()?["files"]);
+    let files = files()?;
     let path = binary.with_extension("d");
     let rule = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let (root, target) = (root().canonicalize()?, crate::cargo::target()?);
