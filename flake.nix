@@ -31,7 +31,7 @@
       images = import ./nix/images.nix { inherit lib nixpkgs self; };
       noPrevious = ''
         vm-upgrade needs the previous release. In a clone, add:
-        --override-input previous "git+file://$PWD?rev=$(git rev-parse fd6dd820)"
+        --override-input previous "git+file://$PWD?rev=$(git rev-parse dd2306ed)"
       '';
     in
     {

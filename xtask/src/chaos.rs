@@ -11,7 +11,7 @@ use crate::cargo::{CargoFailed, cargo, target};
 use crate::reproduce::export;
 
 /// The last release, which `upgrade` starts from.
-pub(crate) const PREVIOUS: &str = "fd6dd820";
+pub(crate) const PREVIOUS: &str = "dd2306ed";
 
 /// 0.3.0, whose clusters have users for each shard.
 const FIRST_CLUSTER: &str = "d73d0f3e";

@@ -42,7 +42,7 @@ struct Options {
     #[argh(option)]
     binary: Option<PathBuf>,
     /// the binary of an earlier release: each group starts on it, runs both, and is upgraded at its end. `cargo xtask upgrade` builds it from
-    /// --baseline COMMIT (default fd6dd820; earlier releases are e3db18ab, d73d0f3e, 91c963f5, 706c809 and 8659da8)
+    /// --baseline COMMIT (default dd2306ed; earlier releases are fd6dd820, e3db18ab, d73d0f3e, 91c963f5, 706c809 and 8659da8)
     #[argh(option)]
     other: Option<PathBuf>,
     /// where history and logs go when something is violated (default chaos-SEED)
