@@ -15,8 +15,6 @@ in
     systemd.services.electrode = import ../nixos-modules/unit.nix {
       inherit lib;
       accelerated = true;
-      # With `--durability disk` the replica shortens the watchdog's timeout itself.
-      durability = "memory";
       stateDirectory = "electrode";
       unit = {
         description = "Electrode replica";

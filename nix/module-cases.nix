@@ -65,9 +65,12 @@ let
     3
   ];
 
-  good = {
+  open = {
     replicas = three;
     index = 0;
+  };
+  good = open // {
+    insecure = true;
   };
 
   failedWith = settings: failed (evaluate (good // settings) "6.12");
@@ -79,6 +82,7 @@ let
     let
       evaluated = evaluate settings "6.12";
     in
+    assert failed evaluated == [ ] || throw (toString (failed evaluated));
     {
       unit = standIn.renderUnit evaluated.systemd.services.electrode;
       config = evaluated.environment.etc."electrode/config.txt".source.text;
@@ -171,7 +175,13 @@ in
   };
 
   units = {
-    plain = service (good // { acceleration = "none"; });
+    plain = service (
+      good
+      // {
+        acceleration = "none";
+        redis = "0.0.0.0:6379";
+      }
+    );
     cluster = service (
       good
       // {
@@ -212,6 +222,7 @@ in
     # "A lost machine" of docs/operating/recovery.md.
     replaced = service {
       autoStart = false;
+      insecure = true;
       index = 3;
       openFirewall = true;
       replicas = [
@@ -238,17 +249,21 @@ in
         };
       }
     );
+    # The shortest configuration that serves other machines.
     encrypted = service (
-      good
+      open
       // {
         groupKeyFile = "/run/keys/electrode";
         encrypt = true;
-        requireClientKey = true;
+        redis = "0.0.0.0:6379";
+        redisUsersFile = "/run/keys/redis-users";
       }
     );
     accelerated = service (
-      good
+      open
       // {
+        durability = "memory";
+        requireClientKey = true;
         acceleration = [
           "broadcast"
           "prepare"
@@ -279,6 +294,7 @@ in
     );
     ipv6 = service {
       index = 1;
+      insecure = true;
       replicas =
         map
           (host: {
@@ -297,6 +313,7 @@ in
       good
       // {
         durability = "adaptive";
+        redis = "0.0.0.0:6379";
         readLeases = true;
         kernelWrites = false;
         kernelReads = false;
@@ -387,7 +404,39 @@ in
       redisOpenFirewall = true;
       metricsOpenFirewall = true;
     };
+    open.insecure = false;
+    openWithKey = {
+      insecure = false;
+      groupKeyFile = "/run/keys/electrode";
+      clientKeysFile = "/run/keys/client-keys";
+    };
+    openAtOneMember = {
+      insecure = false;
+      replicas = map (address: { inherit address; }) [
+        "127.0.0.1"
+        "::1"
+        "127.0.0.1.example.org"
+      ];
+    };
+    openOnLoopback = {
+      insecure = false;
+      replicas = [
+        null
+      ]
+      ++ map (address: { inherit address; }) [
+        "localhost"
+        "::1"
+        "127.1.2.3"
+      ];
+      index = 1;
+    };
+    closedByFlags = {
+      insecure = false;
+      settings.require-client-key = true;
+      extraArguments = [ "--group-key-file=/run/keys/electrode" ];
+    };
     wrongSettings = {
+      durability = "adaptive";
       readLeases = true;
       extraArguments = [ "--log=info" ];
       settings = {
@@ -435,6 +484,7 @@ in
       ];
     };
     flagsGivenTwice = {
+      durability = "adaptive";
       metrics = "[::1]:9700";
       extraArguments = [
         "--durability"

@@ -49,6 +49,7 @@ let
       units = mapAttrs (_: standIn.renderUnit) (
         replica.systemd.services // archive.systemd.services or { }
       );
+      links."/etc/electrode/group-key" = replica.environment.etc."electrode/group-key".source;
       files = {
         ${config.outPath} = config.text;
         "/etc/electrode/config.txt" = config.text;

@@ -22,6 +22,8 @@ in
         enable = true;
         inherit index replicas;
         interface = "eth1";
+        # These machines get no secrets. The scenarios that follow the manual have a closed group.
+        insecure = true;
         # The machines share their host's CPUs with each other and with builds.
         timeoutFactor = 10;
       };

@@ -107,7 +107,6 @@ in
       inherit lib;
       stateDirectory = command.literal cfg.stateDirectory;
       accelerated = false;
-      durability = "memory";
       unit.description = "Archive of an Electrode group";
       unit.restartTriggers = lib.optional (etc != null && etc.enable) etc.source;
       service = {

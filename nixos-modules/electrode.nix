@@ -146,6 +146,7 @@ let
     flag "--read-leases" "readLeases" cfg.readLeases
     ++ flag "--backup-leases" "backupLeases" cfg.backupLeases
     ++ flag "--require-client-key" "requireClientKey" cfg.requireClientKey
+    ++ flag "--insecure" "insecure" cfg.insecure
     ++ flag "--resp-roles" "redisRoles" cfg.redisRoles
     ++ flag "--no-kernel-writes" "kernelWrites" (!cfg.kernelWrites)
     ++ flag "--no-kernel-reads" "kernelReads" (!cfg.kernelReads);
@@ -166,6 +167,20 @@ let
     builtins.concatLists (builtins.genList at (builtins.length words));
   settingValues = name: map (each: each.value) (builtins.filter (each: each.name == name) settings);
   givenValues = name: extraValues name ++ settingValues name;
+  # Whether the replica gets a flag, by its option or otherwise.
+  isPassed =
+    name:
+    builtins.elem name (map (each: each.name) (flags ++ switches ++ settings) ++ cfg.extraArguments)
+    || extraValues name != [ ];
+  isAdaptive = builtins.elem "adaptive" ([ cfg.durability ] ++ givenValues "--durability");
+  # Evaluation can't resolve names, so any other one counts as another machine.
+  isLoopback =
+    replica:
+    builtins.match "(::ffff:)?127(\\.[0-9]+){3}|[0:]*:0*1|(.*\\.)?localhost" replica.address != null;
+  hasGroupKey = cfg.groupKeyFile != null || isPassed "--group-key-file";
+  linksGroupKey =
+    cfg.encrypt && cfg.groupKeyFile != null && toString cfg.groupKeyFile != "/etc/electrode/group-key";
+  isClosed = cfg.encrypt || (hasGroupKey && isPassed "--require-client-key");
   # The command refuses a flag that is given twice. `--metrics` is the old name of `--http`.
   givenOnce = each: {
     assertion =
@@ -295,16 +310,18 @@ in
     };
 
     durability = lib.mkOption {
-      type = lib.types.enum [
-        "memory"
-        "adaptive"
-        "disk"
-      ];
-      default = "memory";
+      type = lib.types.nullOr (
+        lib.types.enum [
+          "memory"
+          "adaptive"
+          "disk"
+        ]
+      );
+      default = null;
       description = ''
-        `memory`: a replica that restarts recovers from the others, and the group loses all data if a majority
-        crashes at once. `adaptive` (recommended): the log is synced just after the reply while a spare copy exists, so only
-        one power cut of all machines at once can cost the last 100 ms. `disk`: nothing is acknowledged before it is on disk.
+        null: the command's default, `disk`, where nothing is acknowledged before it is on disk. `adaptive`: the log is synced
+        just after the reply while a spare copy exists, so one power cut of all machines at once can cost the last 100 ms.
+        `memory`: a replica that restarts recovers from the others, and the group loses all data if a majority crashes at once.
       '';
     };
 
@@ -426,7 +443,7 @@ in
       type = lib.types.nullOr (lib.types.ints.between 256 4294967295);
       default = null;
       example = 4096;
-      description = "The limit of the replica's memory, in MiB; the process can exceed it by up to a third for a moment. A changed value applies to the whole group. null: unlimited.";
+      description = "The limit of the replica's memory, in MiB; the process can exceed it by up to a third for a moment. A changed value applies to the whole group. null: the command's default.";
     };
 
     maxmemoryPolicy = lib.mkOption {
@@ -450,13 +467,13 @@ in
     clientKeysFile = lib.mkOption {
       type = lib.types.nullOr lib.types.path;
       default = null;
-      description = "The client keys, one per line (docs/operating/security.md); null: clients need none. It is passed as the systemd credential `client-keys`. Give a string that names a file outside the Nix store.";
+      description = "The client keys, one per line (docs/operating/security.md); null: none, so clients need the group's key if `encrypt` or `requireClientKey` is set. It is passed as the systemd credential `client-keys`. Give a string that names a file outside the Nix store.";
     };
 
     redisUsersFile = lib.mkOption {
       type = lib.types.nullOr lib.types.path;
       default = null;
-      description = "The users of `redis`, as a Redis ACL file. A changed file replaces the group's users at the next start. null: the group keeps its users; a new one has no authentication. It is passed as the systemd credential `resp-users`. Give a string that names a file outside the Nix store.";
+      description = "The users of `redis`, as a Redis ACL file. A changed file replaces the group's users at the next start. null: the group keeps its users; a new one has no password, and serves only clients on this machine. It is passed as the systemd credential `resp-users`. Give a string that names a file outside the Nix store.";
     };
 
     redisTlsFile = lib.mkOption {
@@ -481,6 +498,12 @@ in
       type = lib.types.bool;
       default = false;
       description = "Whether to refuse native clients that have neither a key of `clientKeysFile` nor the group's. It needs `groupKeyFile`.";
+    };
+
+    insecure = lib.mkOption {
+      type = lib.types.bool;
+      default = false;
+      description = "Whether to serve other machines without a key or a password. Anyone who reaches a port can then read and write the data, and change the members.";
     };
 
     openFirewall = lib.mkOption {
@@ -549,6 +572,11 @@ in
       {
         assertion = !insisted || !accelerated || !oldKernel;
         message = "services.electrode.acceleration: demanded, but Linux ${kernel} is older than 5.15; set boot.kernelPackages to a newer one, or acceleration to \"auto\".";
+      }
+      # The replica would refuse to start, and a deployment would stop one machine after the other.
+      {
+        assertion = builtins.all isLoopback (present cfg.replicas) || isClosed || isPassed "--insecure";
+        message = "services.electrode: anyone who reaches the replica's port could read and write the data, and change the members; set groupKeyFile and encrypt = true, or accept that with insecure = true. For a group that already runs, see \"Upgrading from 0.6.0\" in docs/operating/nixos.md.";
       }
       (listens "metrics" "9700")
       (listens "redis" "6379")
@@ -622,6 +650,10 @@ in
 
     # Commands on this machine find the group's configuration here.
     environment.etc."electrode/config.txt".source = configFile;
+    # With `encrypt` they look for the key beside it. This is a link, so the key stays out of the store.
+    environment.etc."electrode/group-key" = lib.mkIf linksGroupKey {
+      source = toString cfg.groupKeyFile;
+    };
     environment.etc."electrode/log-level".text = toString cfg.logLevel;
     environment.systemPackages = [ cfg.package ];
 
@@ -635,7 +667,7 @@ in
 
     systemd.services.electrode = import ./unit.nix {
       inherit lib accelerated;
-      inherit (cfg) durability stateDirectory;
+      inherit (cfg) stateDirectory;
       unit = {
         description = "Electrode replica ${toString cfg.index}";
         wantedBy = lib.optional cfg.autoStart "multi-user.target";
@@ -653,12 +685,12 @@ in
         );
         LoadCredential = map (each: command.literal (named each)) credentials;
       }
-      // lib.optionalAttrs (reloadable != [ ] || cfg.durability == "adaptive") {
+      // lib.optionalAttrs (reloadable != [ ] || isAdaptive) {
         RuntimeDirectory = "electrode";
         RuntimeDirectoryMode = "0700";
       }
       # The primary's unsynced writes outlive its process there.
-      // lib.optionalAttrs (cfg.durability == "adaptive") { RuntimeDirectoryPreserve = true; };
+      // lib.optionalAttrs isAdaptive { RuntimeDirectoryPreserve = true; };
       # With `+` it runs as root, who alone can read the files.
       beforeReload =
         lib.optional (reloadable != [ ])

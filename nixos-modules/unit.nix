@@ -2,7 +2,6 @@
 {
   lib,
   accelerated,
-  durability,
   stateDirectory,
   unit,
   service,
@@ -83,8 +82,8 @@ in
     DevicePolicy = "closed";
     KeyringMode = "private";
     NotifyAccess = "main";
-    # Whoever kills f+1 starved replicas in memory mode ends the group; on disk they come back with their logs.
-    WatchdogSec = if durability == "memory" then 120 else 10;
+    # Whoever kills f+1 starved replicas in memory mode ends the group. With a log on disk the replica asks for less.
+    WatchdogSec = 120;
   }
   // service;
 }

@@ -1,5 +1,5 @@
 {
-  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.05";
+  inputs.nixpkgs.url = "github:NixOS/nixpkgs/nixos-26.11";
   inputs.electrode.url = "git+file:///srv/electrode";
   inputs.electrode.inputs.nixpkgs.follows = "nixpkgs";
 
@@ -12,7 +12,6 @@
           ./hardware/${toString index}.nix      # disks, boot loader, addresses
           {
 services.electrode = {
-  memoryLimitMiB = 4096;    # see Sizing
   redis = "0.0.0.0:6379";
   redisRoles = true;
   redisSentinel = "0.0.0.0:26379";
@@ -27,8 +26,6 @@ services.electrode-archive = { enable = index == 2; retention = "7days"; setting
             services.electrode = {
               enable = true;
               inherit replicas index;
-              durability = "adaptive";
-              readLeases = true;
               interface = "eth0";
               groupKeyFile = "/var/lib/secrets/electrode-group-key";
               encrypt = true;                   # also refuses native clients without a key

@@ -41,7 +41,7 @@ def check(what, interface, verdict, hook):
         def start(index, where, how):
             machine.succeed(
                 f"({where} electrode replica --config {config} --index {index} --state-dir {state}/{index}"
-                f" --timeout-factor 10 {how} > {state}/{index}.log 2>&1 < /dev/null &"
+                f" --durability memory --insecure --timeout-factor 10 {how} > {state}/{index}.log 2>&1 < /dev/null &"
                 f" echo $! > {state}/{index}.pid)"
             )
 
@@ -111,7 +111,7 @@ with subtest("below the VLAN device, broadcast is said to be off"):
         "ip addr add 10.0.0.1/24 dev vlan7",
         "printf 'replica 10.0.0.1:7700\\nreplica 10.0.0.2:7700\\nreplica 10.0.0.2:7701\\n' > /tmp/below.txt",
         f"(electrode replica --config /tmp/below.txt --index 0 --state-dir /tmp/below --interface {vmxnet3}"
-        " > /tmp/below.log 2>&1 < /dev/null & echo $! > /tmp/below.pid)",
+        " --insecure > /tmp/below.log 2>&1 < /dev/null & echo $! > /tmp/below.pid)",
     )
     machine.wait_until_succeeds("grep 'TC off.*pass --interface vlan7' /tmp/below.log", timeout=LOADING)
     machine.succeed("kill -KILL $(cat /tmp/below.pid)")

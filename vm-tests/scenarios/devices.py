@@ -1,4 +1,4 @@
-# Groups with default options on the virtual devices of servers and pods. Replica 0 is at one end of a
+# Open groups in memory mode, with the default options of the fast path, on the virtual devices of servers and pods. Replica 0 is at one end of a
 # link, and both others share the other end, in a network namespace.
 start_all()
 machine.wait_for_unit("multi-user.target")
@@ -39,7 +39,8 @@ def check(what: str, interface: str) -> None:
         for index, (where, flag) in enumerate([("", ""), far, far]):
             machine.succeed(
                 f"({where} electrode replica {GROUP} --index {index} {flag} --state-dir /tmp/group/{index}"
-                f" --timeout-factor 10 > /tmp/group/{index}.log 2>&1 < /dev/null & echo $! > /tmp/group/{index}.pid)"
+                " --durability memory --insecure --timeout-factor 10"
+                f" > /tmp/group/{index}.log 2>&1 < /dev/null & echo $! > /tmp/group/{index}.pid)"
             )
         machine.succeed(f"electrode client {GROUP} --deadline 180 put greeting hello", timeout=30)
         rounds: list[list[int]] = []

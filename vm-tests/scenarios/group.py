@@ -1,5 +1,7 @@
 # Three replicas and a client, each on its own machine. The programs run in the drivers of virtio
-# network cards.
+# network cards. Only in memory mode do the kernels acknowledge ops.
+start_all()
+begin_anew("electrode-options --durability memory")
 replicas = start_group()
 
 with subtest("every kernel takes part, in its driver"):

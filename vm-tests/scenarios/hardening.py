@@ -16,14 +16,14 @@ machine.succeed(
 for index in (0, 2):
     machine.succeed(
         f"systemd-run --quiet --unit=other-{index} /root/other replica {CONFIG} --index {index}"
-        f" --state-dir /root/state-{index} --accelerate none --timeout-factor 10"
+        f" --state-dir /root/state-{index} --accelerate none --durability memory --timeout-factor 10"
     )
 
 
 def options(text):
     machine.succeed(
-        f"printf 'ELECTRODE_INDEX=1\\nELECTRODE_OPTIONS=--interface lo --hook xdp --timeout-factor 10 {text}\\n'"
-        " > /etc/default/electrode"
+        f"printf 'ELECTRODE_INDEX=1\\nELECTRODE_OPTIONS=--interface lo --hook xdp --timeout-factor 10"
+        f" --durability memory {text}\\n' > /etc/default/electrode"
     )
 
 

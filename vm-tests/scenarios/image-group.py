@@ -5,12 +5,10 @@ import re
 import shlex
 import textwrap
 
-PAGE_OPTIONS = "--durability adaptive --read-leases --require-client-key"
-OPTIONS = f"{PAGE_OPTIONS} --timeout-factor 10"
-GET = "electrode client --client-key-file /run/electrode/credentials/group-key --timeout 60 get greeting"
+OPTIONS = "--timeout-factor 10"
+GET = "electrode client --timeout 60 get greeting"
 start_all()
 page = replica0.succeed("cat /run/packages/nixos.md")
-assert PAGE_OPTIONS in page
 image = json.loads(replica0.succeed("cat /run/packages/image.json"))
 CONFIG = f"--config {image['configFile']}"
 
@@ -18,8 +16,7 @@ CONFIG = f"--config {image['configFile']}"
 def commands(with_text: str) -> str:
     """The page's one block of commands with this text, for these machines."""
     (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.DOTALL) if with_text in block]
-    text = textwrap.dedent(block).replace("10.0.0.", "192.168.1.")
-    return text.replace(PAGE_OPTIONS, OPTIONS)
+    return textwrap.dedent(block).replace("10.0.0.", "192.168.1.")
 
 
 def write(machine: object, path: str, text: str) -> None:
@@ -62,10 +59,11 @@ with subtest("the page's user data is valid"):
     for index, machine in [(1, replica1), (2, replica2)]:
         write(machine, "/var/lib/cloud/seed/nocloud/user-data", replica0.succeed(f"cat user-data-{index}"))
         write(machine, "/var/lib/cloud/seed/nocloud/meta-data", f"instance-id: {machine.name}\n")
+        write(machine, "/etc/credstore/electrode.options", OPTIONS)
 
 with subtest("the group starts from user data and credentials"):
     files = {
-        "config.txt": replica0.succeed("grep -o 'replica .*:51510' user-data-0"),
+        "config.txt": replica0.succeed("grep -o -e 'replica .*:51510' -e 'encrypt$' user-data-0"),
         "group-key": replica0.succeed("grep -oE '\\b[0-9a-f]{32}\\b' user-data-0"),
         "id_ed25519.pub": replica0.succeed("cat ~/.ssh/id_ed25519.pub"),
     }

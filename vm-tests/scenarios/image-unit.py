@@ -22,16 +22,16 @@ with subtest("without its credentials it names the first that is missing, and is
     machine.wait_until_succeeds("journalctl -u electrode | grep 'credential electrode.config: missing'", timeout=30)
     assert machine.get_unit_property("electrode.service", "ActiveState") == "failed"
 
-with subtest("with them it joins a group that has a key"):
-    provide("config", "\n".join(f"replica 192.168.1.1:{port}" for port in (7700, 7701, 7702)))
+with subtest("with them it joins a group that encrypts"):
+    provide("config", "\n".join(f"replica 192.168.1.1:{port}" for port in (7700, 7701, 7702)) + "\nencrypt")
     provide("index", "0")
-    provide("options", "--durability disk --accelerate none --timeout-factor 10")
+    provide("options", "--accelerate none --timeout-factor 10")
     provide("group-key", "00112233445566778899aabbccddeeff")
     for index in (1, 2):
         machine.succeed(
             f"systemd-run --quiet --unit=other-{index} /usr/bin/electrode replica --index {index}"
             f" --config /etc/credstore/electrode.config --state-dir /root/state-{index} --accelerate none"
-            " --timeout-factor 10 --durability disk --group-key-file /etc/credstore/electrode.group-key"
+            " --timeout-factor 10 --group-key-file /etc/credstore/electrode.group-key"
         )
     machine.succeed("systemctl restart electrode", timeout=60)
     machine.succeed(f"electrode wait-normal {CONFIG} --all --timeout 300", timeout=60)

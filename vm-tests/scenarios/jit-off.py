@@ -6,7 +6,7 @@ machine.wait_for_unit("multi-user.target")
 WHY = "sysctl -w net.core.bpf_jit_enable=1"
 config = "f 1\\nreplica 127.0.0.1:7701\\nreplica 127.0.0.1:7702\\nreplica 127.0.0.1:7703\\n"
 machine.succeed(f"printf '{config}' > /tmp/config.txt")
-replica = "electrode replica --config /tmp/config.txt --interface lo --timeout-factor 10"
+replica = "electrode replica --config /tmp/config.txt --interface lo --durability memory --timeout-factor 10"
 ask = "electrode client --config /tmp/config.txt --deadline 60"
 
 

@@ -51,6 +51,8 @@ def deploy(replica, name: str) -> None:
     before = replica.execute(command)
     for path, text in deployment["files"].items():
         write_file(replica, path, text)
+    for path, target in deployment["links"].items():
+        replica.succeed(f"ln -sf {target} {path}")
     for unit, text in deployment["units"].items():
         write_file(replica, f"/etc/systemd/system/{unit}.service", text)
     wanted = " ".join(unit for unit, text in deployment["units"].items() if "WantedBy" in text)
@@ -118,8 +120,10 @@ def check_access(shards: int) -> None:
     assert "NOPERM" in client.succeed(redis_cli(HOSTS[1], "flushall"))
     assert "NOAUTH" in client.succeed(f"redis-cli --tls --cacert certificate.pem -h {HOSTS[2]} get first")
     client.fail(f"redis-cli -h {HOSTS[2]} -e ping")
-    client.succeed(f"electrode client {GROUP} --client-key-file group-key get first")
-    client.fail(f"electrode client {GROUP} get first")
+    client.succeed(f"electrode client {GROUP} get first")
+    replica0.succeed(f"electrode client {CONFIG} --timeout 20 get first")
+    client.succeed("grep -v encrypt config.txt > stranger.txt")
+    client.fail("electrode client --config stranger.txt --timeout 20 get first")
     for port in [9099, *range(9100, 9100 + shards)]:
         ask = f"exec 3<>/dev/tcp/{HOSTS[2]}/{port}; printf 'GET /metrics HTTP/1.0\\r\\n\\r\\n' >&3"
         client.wait_until_succeeds(f"{ask}; grep -c ^electrode_ <&3", timeout=120)

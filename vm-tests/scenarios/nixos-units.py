@@ -39,7 +39,8 @@ for index in (1, 2):
     machine.succeed(
         f"systemd-run --quiet --unit=other-{index} ip netns exec others /usr/bin/electrode replica {CONFIG}"
         f" --index {index} --state-dir /root/state-{index} --accelerate none --timeout-factor 10"
-        " --quota-mib 4096 --group-key-file /run/keys/electrode --client-keys /run/keys/client-keys"
+        " --durability memory --require-client-key --quota-mib 4096"
+        " --group-key-file /run/keys/electrode --client-keys /run/keys/client-keys"
     )
 
 

@@ -8,13 +8,13 @@ machine.succeed("dpkg --install /run/packages/electrode.deb 2>&1", timeout=60)
 machine.succeed(
     "printf 'f 1\\nreplica 192.168.1.1:51510\\nreplica 192.168.1.1:51511\\nreplica 192.168.1.1:51512\\n'"
     " > /etc/electrode/config.txt",
-    "printf 'ELECTRODE_INDEX=0\\nELECTRODE_OPTIONS=--accelerate none --timeout-factor 10\\n' > /etc/default/electrode",
+    "printf 'ELECTRODE_INDEX=0\\nELECTRODE_OPTIONS=--accelerate none --insecure --timeout-factor 10\\n' > /etc/default/electrode",
     "cp /usr/bin/electrode /root/other",
 )
 for index in (1, 2):
     machine.succeed(
         f"systemd-run --quiet --unit=other-{index} /root/other replica {CONFIG} --index {index}"
-        f" --state-dir /root/state-{index} --accelerate none --timeout-factor 10"
+        f" --state-dir /root/state-{index} --accelerate none --insecure --timeout-factor 10"
     )
 machine.succeed("systemctl enable --now electrode 2>&1", timeout=60)
 

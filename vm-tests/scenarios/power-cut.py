@@ -1,7 +1,5 @@
-# In disk mode, all machines lose their power at once, under load. Every acknowledged write is there
-# afterwards. This needs a build with --durability disk.
-start_all()
-begin_anew("electrode-options --durability disk")
+# With the default durability, all machines lose their power at once, under load. Every acknowledged
+# write is there afterwards.
 replicas = start_group()
 
 load = f"""
@@ -21,10 +19,6 @@ with subtest("all replicas lose their power, and come back by themselves"):
         replica.crash()
     for replica in replicas:
         replica.start()
-    for replica in replicas:
-        # The root file system may be in memory, so the option has to be set again. The data are on
-        # the disk.
-        replica.succeed("electrode-options --durability disk")
     for replica in replicas:
         replica.wait_for_unit("electrode.service")
     wait_for("all normal", lambda all_reports: all(normal(report) for report in all_reports), timeout=90)

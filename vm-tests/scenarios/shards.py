@@ -13,8 +13,8 @@ for index, replica in enumerate(replicas):
         "dpkg --install /run/packages/electrode.deb 2>&1",
         "printf 'replica 192.168.1.%s:51510\\n' 1 2 3 > /etc/electrode/config.txt",
         f"printf 'cluster shop\\nshards {SHARDS}\\n' >> /etc/electrode/config.txt",
-        f"printf 'ELECTRODE_INDEX={index}\\nELECTRODE_OPTIONS=--resp 0.0.0.0:6379 --timeout-factor 40\\n'"
-        " > /etc/default/electrode",
+        f"printf 'ELECTRODE_INDEX={index}\\nELECTRODE_OPTIONS=--resp 0.0.0.0:6379 --timeout-factor 40"
+        " --durability memory --insecure\\n' > /etc/default/electrode",
         timeout=60,
     )
 for replica in replicas:

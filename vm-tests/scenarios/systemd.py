@@ -12,7 +12,7 @@ def shown(name):
 
 def options(text):
     machine.succeed(
-        f"printf 'ELECTRODE_INDEX=0\\nELECTRODE_OPTIONS=--interface eth1 --timeout-factor 10 {text}\\n'"
+        f"printf 'ELECTRODE_INDEX=0\\nELECTRODE_OPTIONS=--interface eth1 --insecure --timeout-factor 10 {text}\\n'"
         " > /etc/default/electrode"
     )
 
@@ -35,7 +35,7 @@ with subtest("an unconfigured service says so, and isn't tried again"):
 
 with subtest("a configured one becomes ready, and its line says what it is"):
     machine.succeed("printf 'f 0\\nreplica 192.168.1.1:51510\\n' > /etc/electrode/config.txt")
-    options("--durability disk --hook xdp")
+    options("--hook xdp")
     machine.succeed("systemctl reset-failed electrode && systemctl start electrode", timeout=30)
     wait_active()
     machine.wait_until_succeeds("systemctl show -p StatusText --value electrode | grep -x 'normal in view 0.*, primary'", timeout=10)

@@ -12,7 +12,7 @@ with subtest("the log says it at the start"):
 
 with subtest("insisting is an error with a reason"):
     said = replica0.fail(
-        f"electrode replica {CONFIG} --index 0 --interface eth1 --accelerate all --state-dir /tmp/insisting 2>&1",
+        f"electrode replica {CONFIG} --index 0 --interface eth1 --accelerate all --insecure --state-dir /tmp/insisting 2>&1",
         timeout=20,
     )
     assert "Linux 5.15 or later" in said or "in use" in said, said
