@@ -14,11 +14,7 @@ use super::tree::size_class;
 use super::value::Bytes;
 
 /// The largest allocation in each kind of mimalloc's pages, and that page's bytes. A larger one has its pages to itself.
-const PAGES: [(usize, usize); 3] = [
-    (10 << 10, 64 << 10),
-    (80 << 10, 512 << 10),
-    (512 << 10, 4 << 20),
-];
+const PAGES: [(usize, usize); 2] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10)];
 
 /// A page is sparse below so many percent. One without room for another allocation has more.
 const SPARSE: usize = 92;
