@@ -72,6 +72,15 @@ pub fn write_varint(mut number: u64, bytes: &mut Vec<u8>) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
+/// The place of [`Answer::Bulk`] among the variants.
+const BULK: u8 = 7;
+
+/// Appends the start of an [`Answer::Bulk`] of this length. The caller appends its bytes.
+pub fn begin_bulk(length: usize, bytes: &mut Vec<u8>) {
+    bytes.push(BULK);
+    write_varint(length as u64, bytes);
+}
+
 impl Answer<'_> {
     /// Appends the item to the bytes of others, for [`Answers::decode`].
     #[must_use]
@@ -86,7 +95,7 @@ impl Answer<'_> {
         let (variant, number, text) = match *self {
             Answer::Status(text) => (2, text.len() as u64, text.as_bytes()),
             Answer::Integer(number) => (4, (number << 1 ^ number >> 63).cast_unsigned(), &[][..]),
-            Answer::Bulk(text) => (7, text.len() as u64, text),
+            Answer::Bulk(text) => (BULK, text.len() as u64, text),
             Answer::Array(items) => (9, items.into(), &[][..]),
             Answer::Null => return bytes.push(0),
             Answer::Pair => return bytes.push(13),

@@ -218,7 +218,8 @@ fn create(out: &mut Writer<'_>, key: &[u8], value: ValueRef<'_>) {
         ValueRef::Sorted(new) => collections::sorted(out, key, Sorted::default().view(), new),
         ValueRef::List(new) => out.each(&[b"RPUSH", key], new.elements().iter().map(|it| [it])),
         _ => {
-            let payload = crate::rdb::payload::encode(&value.owned(), out.now);
+            let mut payload = Vec::new();
+            crate::rdb::payload::Encoder::new(value, out.now).append_to(&mut payload);
             out.command(&[b"RESTORE", key, b"0", &payload]);
         }
     }

@@ -23,12 +23,47 @@ family! { Set:
         .needs_first(Write, Read);
 }
 
+/// The working memory of a member that is gathered, and of one that a union sorts.
+const GATHERED_BYTES: usize = 48;
+const SORTED_BYTES: usize = 64;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Combination {
     Difference,
-    /// Up to so many members.
-    Intersection(usize),
+    Intersection,
     Union,
+}
+
+/// The sets of a command's keys; `None` for a key that doesn't exist.
+type Sets<'s> = Vec<Option<SetRef<'s>>>;
+
+fn read<'s>(space: &'s Keyspace, keys: &[&[u8]]) -> Done<Sets<'s>> {
+    keys.iter().map(|key| space.read::<Set>(key)).collect()
+}
+
+fn len(set: &Option<SetRef<'_>>) -> usize {
+    set.map_or(0, SetRef::len)
+}
+
+fn members(set: Option<SetRef<'_>>) -> impl Iterator<Item = Element<'_>> {
+    set.into_iter().flat_map(|set| set.members().iter())
+}
+
+fn spend(call: &mut Call<'_>, set: Option<SetRef<'_>>, times: usize) -> Done {
+    set.map_or(Ok(()), |set| call.spend_tree(set.members(), times))
+}
+
+fn intersection<'s>(
+    call: &mut Call<'_>,
+    mut sets: Sets<'s>,
+) -> Done<impl Iterator<Item = Element<'s>> + use<'s>> {
+    // The stable sort leaves the first of the smallest in front. Small sets exclude most members.
+    sets.sort_by_key(len);
+    spend(call, sets[0], sets.len())?;
+    Ok(members(sets[0]).filter(move |name| {
+        let name = by_name(name);
+        sets[1..].iter().flatten().all(|set| set.has(name))
+    }))
 }
 
 fn combine<'s>(
@@ -37,42 +72,33 @@ fn combine<'s>(
     keys: &[&[u8]],
     how: Combination,
 ) -> Done<Vec<Element<'s>>> {
-    let sets = keys.iter().map(|key| space.read::<Set>(key));
-    let mut sets = sets.collect::<Done<Vec<Option<SetRef<'_>>>>>()?;
-    let len = |set: &Option<SetRef<'_>>| set.map_or(0, SetRef::len);
-    let spend = |call: &mut Call<'_>, set: Option<SetRef<'_>>, times| {
-        set.map_or(Ok(()), |set| call.spend_tree(set.members(), times))
-    };
-    let members = |set: Option<SetRef<'s>>| set.into_iter().flat_map(|set| set.members().iter());
-    Ok(match how {
+    let sets = read(space, keys)?;
+    match how {
         Combination::Difference => {
             spend(call, sets[0], sets.len())?;
             let alone = |name: &Element<'_>| {
                 let name = by_name(name);
                 !sets[1..].iter().flatten().any(|set| set.has(name))
             };
-            members(sets[0]).filter(alone).collect()
+            call.gather(members(sets[0]).filter(alone), GATHERED_BYTES)
         }
-        Combination::Intersection(most) => {
-            // The stable sort leaves the first of the smallest in front. Small sets exclude most members.
-            sets.sort_by_key(len);
-            spend(call, sets[0], sets.len())?;
-            let shared = |name: &Element<'_>| {
-                let name = by_name(name);
-                sets[1..].iter().flatten().all(|set| set.has(name))
-            };
-            members(sets[0]).filter(shared).take(most).collect()
+        Combination::Intersection => {
+            let shared = intersection(call, sets)?;
+            call.gather(shared, GATHERED_BYTES)
         }
         Combination::Union => {
             sets.iter().try_for_each(|set| spend(call, *set, 1))?;
-            let all = sets.iter().flat_map(|set| members(*set));
-            let mut all: Vec<_> = all.map(|name| (hash_of(&name), name)).collect();
+            let count = sets.iter().map(len).sum();
+            call.hold(count, SORTED_BYTES)?;
+            let mut all = Vec::with_capacity(count);
+            let names = sets.iter().flat_map(|set| members(*set));
+            all.extend(names.map(|name| (hash_of(&name), name)));
             // It merges the sets, each of which is in this order.
             all.sort();
             all.dedup();
-            all.into_iter().map(|(_, name)| name).collect()
+            Ok(all.into_iter().map(|(_, name)| name).collect())
         }
-    })
+    }
 }
 
 fn answer(space: &Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
@@ -87,7 +113,7 @@ fn sdiff(space: &Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn sinter(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    answer(space, call, Combination::Intersection(usize::MAX))
+    answer(space, call, Combination::Intersection)
 }
 
 fn sunion(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -100,8 +126,8 @@ fn sintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
         _ => Failure::error("ERR Number of keys can't be greater than number of args"),
     })?;
     let limit = limit(call, next)?;
-    let found = combine(space, call, keys, Combination::Intersection(limit))?;
-    call.count(found.len())
+    let shared = intersection(call, read(space, keys)?)?;
+    call.count(shared.take(limit).count())
 }
 
 /// The number after LIMIT, which may be the last option.
@@ -151,7 +177,7 @@ fn sdiffstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn sinterstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
-    store(space, call, Combination::Intersection(usize::MAX))
+    store(space, call, Combination::Intersection)
 }
 
 fn sunionstore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {

@@ -8,7 +8,7 @@ use electrode_vr::SplitMix64;
 use super::SMALL_ANSWER;
 use super::chosen::{Chosen, draw};
 use super::numbers::{float, integer, long_float};
-use crate::answer::Answer;
+use crate::answer::{Answer, begin_bulk};
 use crate::command::Command;
 use crate::data::element::Element;
 use crate::data::keyspace::{INTERNAL, Keyspace};
@@ -29,6 +29,15 @@ pub(crate) const MAX_STEPS: usize = 32 << 10;
 
 const STEP_BYTES: usize = 128;
 
+/// Most bytes of an answer's item besides its text.
+const FRONT: usize = 12;
+
+/// The working memory of a position that was chosen at random.
+const POSITION_BYTES: usize = 24;
+
+pub(crate) const NO_WORKING_MEMORY: &str = "OOM the memory limit leaves no room to work on so many elements at once: nothing \
+     was changed; use fewer elements or the SCAN commands, or raise memory-limit";
+
 /// Why a command wasn't executed. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
@@ -40,6 +49,8 @@ pub(crate) enum Failure {
     TooCostly,
     /// It would take the data beyond the ceiling. A transaction or script is undone.
     NoRoom,
+    /// It needs more working memory than the memory limit leaves. A transaction or script is undone.
+    NoWorkingMemory,
 }
 
 pub(crate) type Done<T = ()> = Result<T, Failure>;
@@ -63,6 +74,7 @@ impl Failure {
         match self {
             Failure::Error(text) => text,
             Failure::NoRoom => BEYOND_CEILING,
+            Failure::NoWorkingMemory => NO_WORKING_MEMORY,
             Failure::TooLong => {
                 "ERR the answer is longer than 1 MiB: ask for a part of it, or use the SCAN commands"
             }
@@ -137,6 +149,8 @@ pub(crate) struct Call<'a> {
     pub(crate) spare: u64,
     /// The quota that this and the ceiling follow from, even if the command is exempt from it otherwise.
     pub(crate) quota: Option<Quota>,
+    /// The bytes that the command may still [hold](Call::hold) while it works.
+    pub(crate) working_memory: usize,
     /// The level of operations that the group uses.
     level: u32,
     /// Steps that are left to the pipeline.
@@ -165,6 +179,7 @@ impl<'a> Call<'a> {
             shares_strings: false,
             spare: u64::MAX,
             quota: None,
+            working_memory: usize::MAX,
             level,
             steps: 0,
             max_steps: 0,
@@ -335,7 +350,7 @@ impl<'a> Call<'a> {
     }
 
     /// How many bytes the answer may still have.
-    fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.limit.saturating_sub(self.answers.len())
     }
 
@@ -393,8 +408,6 @@ impl<'a> Call<'a> {
     /// Writes an item of the answer. A single number, state or null always has room.
     #[inline]
     pub(crate) fn answer(&mut self, answer: Answer<'_>) -> Done {
-        // Most bytes of an item besides its text.
-        const FRONT: usize = 12;
         let bytes = match answer {
             Answer::Bulk(bytes) => bytes.len(),
             Answer::Status(text) | Answer::Error(text) | Answer::Verbatim(text) => text.len(),
@@ -425,6 +438,14 @@ impl<'a> Call<'a> {
 
     pub(crate) fn bulk(&mut self, bytes: &[u8]) -> Done {
         self.answer(Answer::Bulk(bytes))
+    }
+
+    /// Answers a string of this length that `append` writes in place, so that it exists only once.
+    pub(crate) fn bulk_by(&mut self, length: usize, append: impl FnOnce(&mut Vec<u8>)) -> Done {
+        self.make_room(length + FRONT)?;
+        begin_bulk(length, &mut self.answers);
+        append(&mut self.answers);
+        Ok(())
     }
 
     pub(crate) fn bulk_or_null<B: AsRef<[u8]>>(&mut self, bytes: Option<B>) -> Done {
@@ -467,6 +488,21 @@ impl<'a> Call<'a> {
     pub(crate) fn spend(&mut self, steps: usize) -> Done {
         self.steps = self.steps.checked_sub(steps).ok_or(Failure::TooCostly)?;
         Ok(())
+    }
+
+    /// Takes working memory for `count` items of `bytes` each, before they are allocated. From level 7 on, the memory
+    /// limit bounds it. `bytes` is a constant and never a `size_of`, since all replicas have to refuse alike.
+    pub(crate) fn hold(&mut self, count: usize, bytes: usize) -> Done {
+        if self.level >= level::SAFE_DEFAULTS {
+            let left = self.working_memory.checked_sub(count.saturating_mul(bytes));
+            self.working_memory = left.ok_or(Failure::NoWorkingMemory)?;
+        }
+        Ok(())
+    }
+
+    /// Collects items of `bytes` each, and stops at the first one for which there is no working memory.
+    pub(crate) fn gather<T>(&mut self, items: impl Iterator<Item = T>, bytes: usize) -> Done<Vec<T>> {
+        items.map(|item| self.hold(1, bytes).map(|()| item)).collect()
     }
 
     /// How many steps it has taken.
@@ -614,6 +650,7 @@ impl<'a> Call<'a> {
         }
         let wanted = wanted.min(len);
         self.spend(wanted)?;
+        self.hold(wanted, POSITION_BYTES)?;
         // Floyd's algorithm: every set of so many positions is equally likely.
         let mut chosen = std::collections::BTreeSet::new();
         for last in len - wanted..len {

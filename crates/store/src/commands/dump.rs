@@ -8,7 +8,7 @@ use crate::data::footprint::OF_LIST;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Value, ValueRef};
 use crate::level;
-use crate::rdb::payload::{Payload, encode};
+use crate::rdb::payload::{Encoder, Payload};
 use crate::rdb::{Builder, Item, Problem};
 
 family! { Generic:
@@ -39,7 +39,11 @@ fn dump(space: &Keyspace, call: &mut Call<'_>) -> Done {
         call.check_room(chunked.len())?;
     }
     let value = visible(entry.value, call, space.clocks())?;
-    call.bulk(&encode(&value, space.clocks()))
+    let encoder = Encoder::new(value.view(), space.clocks());
+    let length = encoder.length_within(call.room());
+    call.bulk_by(length.ok_or(Failure::TooLong)?, |answers| {
+        encoder.append_to(answers);
+    })
 }
 
 #[derive(Default)]

@@ -177,6 +177,8 @@ fn copy(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn keys(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    /// The working memory of a key that matches.
+    const FOUND_BYTES: usize = 64;
     let pattern = call.words[1];
     let prefix = glob::prefix(pattern);
     call.spend(space.count_prefix(prefix))?;
@@ -189,6 +191,7 @@ fn keys(space: &Keyspace, call: &mut Call<'_>) -> Done {
         }
         call.spend(glob::steps(pattern, &whole))?;
         if glob::matches(pattern, &whole) {
+            call.hold(1, FOUND_BYTES)?;
             found.push(key);
         }
     }

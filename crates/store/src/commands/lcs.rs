@@ -100,7 +100,12 @@ fn lcs(space: &Keyspace, call: &mut Call<'_>) -> Done {
     call.spend(left.len().saturating_mul(right.len()) / CELLS_PER_STEP)?;
     let [left, right] = match left.len().min(right.len()) {
         0 => Default::default(),
-        _ => [left, right].map(Text::bytes),
+        _ => {
+            // The table has a bit for each cell. Each byte may be copied, and has two more in the table's row.
+            call.hold(left.len() * right.len() / 8, 1)?;
+            call.hold(left.len() + right.len(), 3)?;
+            [left, right].map(Text::bytes)
+        }
     };
     let mut found = matches(&left, &right);
     let length = found.iter().map(|it| it.left.len()).sum();

@@ -167,6 +167,9 @@ fn lrange(space: &Keyspace, call: &mut Call<'_>) -> Done {
     elements.try_for_each(|element| call.bulk(&element))
 }
 
+/// The working memory of a position that a search has found.
+const FOUND_BYTES: usize = 16;
+
 /// The positions of the first elements from an end that are equal to one, ascending. It takes the
 /// steps for searching them, and for hashing the list again up to there.
 fn search(
@@ -188,6 +191,9 @@ fn search(
             return ControlFlow::Break(Err(failure));
         }
         if is_equal {
+            if let Err(failure) = call.hold(1, FOUND_BYTES) {
+                return ControlFlow::Break(Err(failure));
+            }
             found.push(at);
             if found.len() == most {
                 return ControlFlow::Break(Ok(()));
@@ -321,10 +327,13 @@ fn lpos(space: &Keyspace, call: &mut Call<'_>) -> Done {
         {
             return ControlFlow::Break(Err(failure));
         }
-        match is_equal {
-            true if skipped > 0 => skipped -= 1,
-            true => found.push(at),
-            false => {}
+        if is_equal && skipped > 0 {
+            skipped -= 1;
+        } else if is_equal {
+            if let Err(failure) = call.hold(1, FOUND_BYTES) {
+                return ControlFlow::Break(Err(failure));
+            }
+            found.push(at);
         }
         match found.len() == wanted {
             true => ControlFlow::Break(Ok(())),

@@ -115,6 +115,8 @@ fn smove(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    /// The working memory of a member that is popped, besides a copy of its bytes, which the answer bounds.
+    const POPPED_BYTES: usize = 64;
     let key = call.words[1];
     let single = match call.words.len() {
         2 => true,
@@ -133,6 +135,7 @@ fn spop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.answer(if single { Answer::Null } else { Answer::Set(0) });
     };
     let chosen = call.choose(set.len(), count)?;
+    call.hold(chosen.len(), POPPED_BYTES)?;
     let member = |at| set.members().get(at).expect("it is below len");
     let names: Vec<_> = chosen.map(member).collect();
     if !single {

@@ -24,6 +24,10 @@ family! { Generic:
 /// About how much memory an element of a list takes besides its bytes.
 const ELEMENT_BYTES: usize = 64;
 
+/// The working memory of an element, and what it needs besides to be sorted.
+const GATHERED_BYTES: usize = 48;
+const SORTED_BYTES: usize = 96;
+
 const CATEGORIES: Categories = (Categories::LIST.union(Categories::SET))
     .union(Categories::SORTEDSET.union(Categories::DANGEROUS));
 
@@ -107,11 +111,13 @@ impl<'a> Pattern<'a> {
         call.spend_bytes(prefix.len() + element.len() + suffix.len() + field.map_or(0, <[u8]>::len))
     }
 
+    /// Looks up an element. `hold` gets the length of a string in chunks before that is joined.
     fn find<'s>(
         self,
         space: &'s Keyspace,
         joined: &'s Joined,
         element: Element<'s>,
+        hold: impl FnMut(usize) -> Done,
     ) -> Done<Option<Element<'s>>> {
         let (key, field) = match self {
             Pattern::Element => return Ok(Some(element)),
@@ -128,7 +134,9 @@ impl<'a> Pattern<'a> {
                     "ERR a pattern of SORT names a string of more than 64 MiB",
                 ));
             }
-            (Some(value), None) => value.text().map(|text| Element::Text(joined.of(text))),
+            (Some(value), None) if let Some(text) = value.text() => {
+                Some(Element::Text(joined.try_of(text, hold)?))
+            }
             (Some(ValueRef::Hash(hash)), Some(field)) => hash.value_at(field, space.clocks()),
             _ => None,
         })
@@ -209,6 +217,7 @@ impl<'a> Query<'a> {
             _ => return Err(Failure::WRONG_TYPE),
         };
         call.spend(value.len())?;
+        call.hold(value.len(), GATHERED_BYTES)?;
         let mut elements: Vec<_> = elements.collect();
         match (self.by, value) {
             (Some(by), _) => elements = self.sort(space, call, &elements, by, self.alpha)?,
@@ -233,10 +242,11 @@ impl<'a> Query<'a> {
         // Each element is compared about so often.
         let rounds = elements.len().max(1).ilog2() as usize + 1;
         call.spend(elements.len().saturating_mul(rounds) / 8)?;
+        call.hold(elements.len(), SORTED_BYTES)?;
         let mut weighted = Vec::with_capacity(elements.len());
         for element in elements {
             by.spend(call, element)?;
-            let weight = by.find(space, &self.joined, *element)?;
+            let weight = by.find(space, &self.joined, *element, |bytes| call.hold(bytes, 1))?;
             let (number, text) = match (alpha, weight) {
                 (true, _) => (0.0, weight),
                 (false, None) => (0.0, Some(*element)),
@@ -282,13 +292,13 @@ impl<'a> Query<'a> {
         for element in &elements {
             for pattern in patterns.iter() {
                 pattern.spend(call, element)?;
-                pattern.find(space, &self.joined, *element)?;
+                pattern.find(space, &self.joined, *element, |bytes| call.hold(bytes, 1))?;
             }
         }
         let find = move |element| {
             patterns
                 .iter()
-                .map(move |it| it.find(space, &self.joined, element).ok().flatten())
+                .map(move |pattern| pattern.find(space, &self.joined, element, |_| Ok(())).ok().flatten())
         };
         Ok((count, elements.into_iter().flat_map(find)))
     }

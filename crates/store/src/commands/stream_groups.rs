@@ -320,6 +320,9 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     (reading.keys.iter()).try_for_each(|key| note_request(space, call, key, name, consumer))
 }
 
+/// The working memory of an entry that XPENDING lists, besides its consumer's name.
+const LISTED_BYTES: usize = 160;
+
 /// However full the store is, a group takes so many consumers, with names of up to so many bytes.
 const FREE_CONSUMERS: usize = 1024;
 const FREE_NAME: usize = 128;
@@ -496,6 +499,7 @@ fn xpending(space: &Keyspace, call: &mut Call<'_>) -> Done {
         let given = given.expect("it is pending");
         let since = now.saturating_sub(given.time);
         if since >= idle {
+            call.hold(1, LISTED_BYTES + given.consumer.len())?;
             found.push((id, given, since));
         }
     }

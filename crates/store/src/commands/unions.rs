@@ -177,47 +177,67 @@ impl<'a> Query<'a> {
     }
 
     /// The members that are found, in any order.
+    fn sources<'s>(&self, space: &'s Keyspace) -> Done<Vec<Source<'s>>> {
+        self.keys.iter().map(|key| Source::read(space, key)).collect()
+    }
+
+    /// The members that all sources have, with their scores.
+    fn intersection<'q, 's>(
+        &'q self,
+        call: &mut Call<'_>,
+        sources: &'q [Source<'s>],
+    ) -> Done<Box<dyn Iterator<Item = (Element<'s>, f64)> + 'q>> {
+        let smallest = sources.iter().zip(0..).min_by_key(|(source, _)| source.len());
+        let (smallest, own) = smallest.expect("there is at least one key");
+        smallest.spend(call, sources.len())?;
+        let shared = smallest.members().filter_map(move |(member, known)| {
+            let name = by_name(&member);
+            let score = |at: usize| {
+                if at == own {
+                    Some(known)
+                } else {
+                    sources[at].score(name)
+                }
+            };
+            let weights = self.weights.iter().enumerate();
+            let mut scores = weights.map(|(at, weight)| Some(number(score(at)? * weight)));
+            let first = scores.next()??;
+            let join = |left, right: Option<f64>| Some(self.aggregate.join(left, right?));
+            Some((member, scores.try_fold(first, join)?))
+        });
+        Ok(Box::new(shared.take(self.most)))
+    }
+
     fn find<'s>(
         &self,
         space: &'s Keyspace,
         call: &mut Call<'_>,
         how: Combination,
     ) -> Done<Vec<Rank<'s>>> {
-        let sources = self.keys.iter().map(|key| Source::read(space, key));
-        let sources: Vec<Source<'s>> = sources.collect::<Done<_>>()?;
-        let mut found: Vec<(Element<'s>, f64)> = Vec::new();
-        match how {
+        /// The working memory of a member that is gathered, and of one that a union also has in its hash table.
+        const GATHERED_BYTES: usize = 64;
+        const HASHED_BYTES: usize = 128;
+        let sources = self.sources(space)?;
+        let found: Vec<(Element<'s>, f64)> = match how {
             Combination::Difference => {
                 sources[0].spend(call, sources.len())?;
                 let others = &sources[1..];
                 let alone =
                     |member: SortKey<'_>| others.iter().all(|it| it.score(member).is_none());
-                found.extend((sources[0].members()).filter(|(member, _)| alone(by_name(member))));
+                let members = sources[0].members();
+                call.gather(members.filter(|(member, _)| alone(by_name(member))), GATHERED_BYTES)?
             }
             Combination::Intersection => {
-                let smallest = sources.iter().zip(0..).min_by_key(|(it, _)| it.len());
-                let (smallest, own) = smallest.expect("there is at least one key");
-                smallest.spend(call, sources.len())?;
-                let shared = smallest.members().filter_map(|(member, known)| {
-                    let name = by_name(&member);
-                    let score = |at: usize| match at == own {
-                        true => Some(known),
-                        false => sources[at].score(name),
-                    };
-                    let weights = self.weights.iter().enumerate();
-                    let mut scores = weights.map(|(at, weight)| Some(number(score(at)? * weight)));
-                    let first = scores.next()??;
-                    let join = |left, right: Option<f64>| Some(self.aggregate.join(left, right?));
-                    Some((member, scores.try_fold(first, join)?))
-                });
-                found.extend(shared.take(self.most));
+                let shared = self.intersection(call, &sources)?;
+                call.gather(shared, GATHERED_BYTES)?
             }
             Combination::Union => {
                 sources
                     .iter()
                     .try_for_each(|source| source.spend(call, 1))?;
-                let largest = sources.iter().map(|it| it.len()).max().unwrap_or(0);
-                let mut scores = HashMap::with_capacity_and_hasher(largest, RandomState::default());
+                let mut held = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+                call.hold(held, HASHED_BYTES)?;
+                let mut scores = HashMap::with_capacity_and_hasher(held, RandomState::default());
                 for (source, weight) in sources.iter().zip(&self.weights) {
                     for (member, score) in source.members() {
                         let score = number(score * weight);
@@ -225,11 +245,15 @@ impl<'a> Query<'a> {
                         known
                             .and_modify(|known| *known = self.aggregate.join(*known, score))
                             .or_insert(score);
+                        if scores.len() > held {
+                            call.hold(1, HASHED_BYTES)?;
+                            held += 1;
+                        }
                     }
                 }
-                found.extend(scores);
+                scores.into_iter().collect()
             }
-        }
+        };
         let scored = |(member, score)| Rank {
             score: Score::new(score).expect("it is a number"),
             member,
@@ -318,6 +342,7 @@ fn zintercard(space: &Keyspace, call: &mut Call<'_>) -> Done {
         with_scores: false,
         most: limit,
     };
-    let found = query.find(space, call, Combination::Intersection)?;
-    call.count(found.len())
+    let sources = query.sources(space)?;
+    let shared = query.intersection(call, &sources)?;
+    call.count(shared.count())
 }

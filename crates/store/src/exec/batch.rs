@@ -62,8 +62,7 @@ impl Kv {
             (header, body) = Header::read(&joined).expect("it was checked");
         }
         let is_limited = long && context.level >= level::CHAINS;
-        let runner = Runner::new(header.seed, context.level, long)
-            .within(is_limited.then(|| self.bytes_for_clients()).flatten());
+        let runner = Runner::new(header.seed, context.level, long).within(is_limited.then_some(self));
         let result = match header.kind {
             Kind::Index => self.read_index(context.elapsed).encode(),
             Kind::Effects => self.apply_effects(context, body),
@@ -272,8 +271,7 @@ impl Kv {
         if prefetch::may_have_many_keys(unit) {
             prefetch(&self.space, std::iter::once(*unit), Purpose::Read);
         }
-        let mut runner = Runner::new(seed, level::LATEST, long)
-            .within(long.then(|| self.bytes_for_clients()).flatten());
+        let mut runner = Runner::new(seed, level::LATEST, long).within(long.then_some(self));
         runner.is_local = true;
         runner.frequencies = self.counts_uses().then(|| self.uses.frequencies.clone());
         (runner.index, runner.answers) = (index, std::mem::take(buffer));

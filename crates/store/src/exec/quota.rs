@@ -40,9 +40,10 @@ const RESERVE: (u64, u64) = (5, 6);
 /// command or reply is copied up to three times.
 const CLIENTS: (u64, u64) = (8, 4);
 
-/// A script's Lua values get one part in so many of what is unused instead. The primary runs one script at a time.
+/// A script's Lua values and a long command's working memory get one part in so many of what is unused instead, since
+/// those run one at a time.
 /// Whatever is copied stays within the clients' bytes: its writes, and the strings that libraries build.
-const SCRIPT_VALUES: u64 = 2;
+const WORKING: u64 = 2;
 
 /// Both get at least so many bytes, which take a page of XREAD.
 const LEAST_FOR_CLIENTS: u64 = 20 << 20;
@@ -262,9 +263,9 @@ impl Kv {
         self.budget(CLIENTS.1)
     }
 
-    /// The same for a script's Lua values.
-    pub(crate) fn bytes_for_script_values(&self) -> Option<usize> {
-        self.budget(SCRIPT_VALUES)
+    /// The same for a script's Lua values, and for what a long command gathers while it works.
+    pub(crate) fn working_memory(&self) -> Option<usize> {
+        self.budget(WORKING)
     }
 
     fn budget(&self, part_of_unused: u64) -> Option<usize> {

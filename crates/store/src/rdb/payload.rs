@@ -1,12 +1,14 @@
 //! The payload of DUMP and RESTORE: a value's kind, the value, the version (2 bytes) and a checksum
 //! (8 bytes).
 
+use std::io::{self, Write};
+
 use super::input::Input;
 use super::read::{Sink, read_value};
 use super::write::Output;
 use super::{CRC, Problem, Read, VALKEY_VERSION, VERSION, VERSION_WITH_FIELD_TTLS};
 use crate::data::clocks::Clocks;
-use crate::data::value::Value;
+use crate::data::value::{Value, ValueRef};
 use crate::level;
 
 /// Redis 8.8's version. Below [`level::SETTINGS`] the latest is [`VERSION_WITH_FIELD_TTLS`].
@@ -15,30 +17,94 @@ const LATEST_VERSION: u16 = 14;
 /// From [`level::MEASURED`] on, a value's kind decides: later releases of Redis and Valkey add kinds, and change none.
 const FUTURE_VERSION: u16 = 99;
 
-pub(crate) fn encode(value: &Value, now: Clocks) -> Vec<u8> {
-    match value.view().deadlines() {
-        None => encode_as(value, VERSION, now),
-        Some(_) => encode_as(value, VERSION_WITH_FIELD_TTLS, now),
+/// The bytes of the version and the checksum.
+const SEAL_BYTES: usize = 10;
+
+/// A sink that keeps no bytes, and fails at the first one beyond its room.
+struct Counter {
+    room: usize,
+}
+
+impl Write for Counter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let room = self.room.checked_sub(bytes.len());
+        self.room = room.ok_or(io::ErrorKind::StorageFull)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The encoder of one value's payload.
+#[derive(Clone, Copy)]
+pub(crate) struct Encoder<'a> {
+    value: ValueRef<'a>,
+    version: u16,
+    now: Clocks,
+}
+
+impl<'a> Encoder<'a> {
+    /// The encoder for the earliest version that has this value's kind.
+    pub(crate) fn new(value: ValueRef<'a>, now: Clocks) -> Encoder<'a> {
+        let version = match value.deadlines() {
+            None => VERSION,
+            Some(_) => VERSION_WITH_FIELD_TTLS,
+        };
+        Encoder {
+            value,
+            version,
+            now,
+        }
+    }
+
+    /// The payload's length, unless it exceeds `most`. It takes no memory for the payload.
+    pub(crate) fn length_within(self, most: usize) -> Option<usize> {
+        let mut counter = Counter {
+            room: most.checked_sub(SEAL_BYTES)?,
+        };
+        self.write_body(&mut counter).ok()?;
+        Some(most - counter.room)
+    }
+
+    /// Appends the payload.
+    pub(crate) fn append_to(self, bytes: &mut Vec<u8>) {
+        let start = bytes.len();
+        let written = self.write_body(&mut *bytes);
+        written.expect("a vector takes everything");
+        seal_from(start, bytes, self.version);
+    }
+
+    fn write_body(self, out: impl Write) -> io::Result<()> {
+        let mut output = Output {
+            out,
+            version: self.version,
+        };
+        output.kind(self.value)?;
+        output.value(self.value, 0, self.now)
     }
 }
 
 pub(super) fn encode_as(value: &Value, version: u16, now: Clocks) -> Vec<u8> {
-    let mut output = Output {
-        out: Vec::new(),
+    let encoder = Encoder {
         version,
+        ..Encoder::new(value.view(), now)
     };
-    let written = output
-        .kind(value.view())
-        .and_then(|()| output.value(value.view(), 0, now));
-    written.expect("a vector takes everything");
-    seal(output.out, version)
+    let mut bytes = Vec::new();
+    encoder.append_to(&mut bytes);
+    bytes
 }
 
 /// Appends the version and the checksum.
 pub(super) fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
-    bytes.extend(version.to_le_bytes());
-    bytes.extend(CRC.checksum(&bytes).to_le_bytes());
+    seal_from(0, &mut bytes, version);
     bytes
+}
+
+fn seal_from(start: usize, bytes: &mut Vec<u8>, version: u16) {
+    bytes.extend(version.to_le_bytes());
+    bytes.extend(CRC.checksum(&bytes[start..]).to_le_bytes());
 }
 
 /// A payload whose version is known and whose checksum is right.

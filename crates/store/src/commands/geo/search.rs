@@ -200,6 +200,8 @@ impl<'a> Query<'a> {
     }
 
     fn find<'s>(&self, call: &mut Call<'_>, sorted: Option<SortedRef<'s>>) -> Done<Vec<Found<'s>>> {
+        /// The working memory of a place that was found, and is sorted.
+        const FOUND_BYTES: usize = 96;
         let mut found = Vec::new();
         let (Some(sorted), Some(centre), Some((shape, unit))) = (sorted, self.centre, self.shape)
         else {
@@ -218,6 +220,7 @@ impl<'a> Query<'a> {
                 }
                 call.spend(MEASURE)?;
                 let distance = shape.distance_within(centre, Point::of_score(rank.score));
+                call.hold(distance.is_some().into(), FOUND_BYTES)?;
                 found.extend(distance.map(|distance| Found {
                     member: rank.member,
                     score: rank.score,

@@ -93,13 +93,27 @@ impl Joined {
 
     #[inline]
     pub(crate) fn of<'a>(&'a self, text: Text<'a>) -> &'a [u8] {
+        let Ok(bytes) = self.try_of(text, |_| Ok::<(), std::convert::Infallible>(()));
+        bytes
+    }
+
+    /// The same, unless `admit` refuses the length of a string that isn't joined yet.
+    #[inline]
+    pub(crate) fn try_of<'a, E>(
+        &'a self,
+        text: Text<'a>,
+        mut admit: impl FnMut(usize) -> Result<(), E>,
+    ) -> Result<&'a [u8], E> {
         let chunked = match text {
-            Text::Whole(bytes) => return bytes,
+            Text::Whole(bytes) => return Ok(bytes),
             Text::Chunked(chunked) => chunked,
         };
         let address = Arc::as_ptr(&chunked.0).addr();
         let (mut node, mut path) = (self, XxHash3_64::oneshot(&address.to_le_bytes()));
         loop {
+            if node.0.get().is_none() {
+                admit(text.len())?;
+            }
             let join = || {
                 Box::new((
                     Some(chunked.clone()),
@@ -112,7 +126,7 @@ impl Joined {
                 .as_ref()
                 .is_some_and(|known| Arc::ptr_eq(&known.0, &chunked.0))
             {
-                return bytes;
+                return Ok(bytes);
             }
             (node, path) = (&next[(path % 2) as usize], path.rotate_right(1));
         }

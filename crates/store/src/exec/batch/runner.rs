@@ -4,7 +4,7 @@ use super::prefetch;
 use crate::answer::{Answer, Answers};
 use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit, Words};
 use crate::command::Flags;
-use crate::commands::call::{Call, Done, Failure, MAX_STEPS, Sizing};
+use crate::commands::call::{Call, Done, Failure, MAX_STEPS, NO_WORKING_MEMORY, Sizing};
 use crate::commands::numbers::integer;
 use crate::commands::{Access, SMALL_ANSWER, find, run};
 use crate::data::keyspace::Keyspace;
@@ -14,7 +14,7 @@ use crate::kv::MAX_ANSWER_BYTES;
 use crate::lookups::Lookups;
 use crate::pipeline::MAX_PIPELINE_BYTES;
 use crate::stopwatch::Stopwatch;
-use crate::{cluster, follow, level};
+use crate::{Kv, cluster, follow, level};
 
 /// Most steps of a long command or transaction: some seconds.
 const LONG_STEPS: usize = 64 << 20;
@@ -58,6 +58,8 @@ pub(super) struct Runner {
     long: bool,
     /// Most bytes of a long answer.
     long_bytes: usize,
+    /// The working memory of each command. Only a long one has the steps to need much.
+    working_memory: Option<usize>,
     /// Whether its writes are executed again, as effects.
     pub(super) is_staged: bool,
     /// Whether it reads for this replica alone.
@@ -87,6 +89,7 @@ impl Runner {
             level,
             long,
             long_bytes: MAX_BYTES,
+            working_memory: None,
             is_staged: false,
             is_local: false,
             frequencies: None,
@@ -101,10 +104,14 @@ impl Runner {
         }
     }
 
-    /// The same with long answers of at most so many bytes.
-    pub(super) fn within(self, bytes: Option<usize>) -> Runner {
-        let long_bytes = bytes.unwrap_or(MAX_BYTES).min(MAX_BYTES);
-        Runner { long_bytes, ..self }
+    /// The same within what this store's memory limit leaves for long answers, and for the work on them.
+    pub(super) fn within(self, store: Option<&Kv>) -> Runner {
+        let for_answers = store.and_then(Kv::bytes_for_clients);
+        Runner {
+            long_bytes: for_answers.unwrap_or(MAX_BYTES).min(MAX_BYTES),
+            working_memory: store.and_then(Kv::working_memory),
+            ..self
+        }
     }
 
     /// Stops the next unit, or what a stage runs, when it raises the data beyond the ceiling.
@@ -178,6 +185,7 @@ impl Runner {
                 Ok(()) => commands += 1,
                 Err(_) if commands > 0 && !unit.atomic => break,
                 Err(Failure::NoRoom) => return Outcome::Refused(BEYOND_CEILING),
+                Err(Failure::NoWorkingMemory) => return Outcome::Refused(NO_WORKING_MEMORY),
                 Err(Failure::TooLong) if self.long && self.long_bytes < MAX_BYTES => {
                     return Outcome::Refused(BEYOND_LIMIT);
                 }
@@ -278,6 +286,7 @@ impl Runner {
         };
         call.begin_after(answers, words, sizing);
         call.quota = self.quota;
+        call.working_memory = self.working_memory.unwrap_or(usize::MAX);
         call.shares_strings = self.is_local && !self.atomic && !self.long;
         (call.read_at, call.read_at_elapsed) = (self.index.wall, self.index.elapsed);
         if let (Some(frequencies), [name, _, key]) = (&self.frequencies, words)

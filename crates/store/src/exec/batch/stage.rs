@@ -13,7 +13,7 @@ use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
 use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, ReadIndex, TRACKED_READ, Unit};
 use crate::command::{Command, Flags, Group};
-use crate::commands::call::{Failure, MAX_STEPS};
+use crate::commands::call::{Failure, MAX_STEPS, NO_WORKING_MEMORY};
 use crate::commands::{Access, find, is_due};
 use crate::data::created::{Created, hash_of};
 use crate::data::keyspace::{INTERNAL, Keyspace};
@@ -88,7 +88,7 @@ impl Kv {
 
     fn stage_of(&self, space: Keyspace, level: u32, seed: u64, long: bool) -> Stage {
         let budget = self.bytes_for_clients().filter(|_| level >= level::CHAINS);
-        let mut runner = Runner::new(seed, level, long).within(budget);
+        let mut runner = Runner::new(seed, level, long).within(budget.and(Some(self)));
         (runner.is_staged, runner.quota) = (true, self.quota);
         runner.bound_growth(&space);
         Stage {
@@ -104,7 +104,7 @@ impl Kv {
             long,
             exceeded: None,
             budget,
-            for_values: budget.and(self.bytes_for_script_values()),
+            for_values: budget.and(self.working_memory()),
             notice: Vec::new(),
             effects: Vec::new(),
             write_steps: 0,
@@ -277,6 +277,7 @@ impl Stage {
             |ceiling| self.space.changes() != changes && self.space.footprint_at_most() > ceiling;
         let exceeded = match done {
             Err(Failure::NoRoom) => Some(BEYOND_CEILING),
+            Err(Failure::NoWorkingMemory) => Some(NO_WORKING_MEMORY),
             Err(Failure::TooLong) if budget < MAX_BYTES => Some(runner::BEYOND_LIMIT),
             _ if done.is_err() || is_slow || written > MAX_EFFECT_BYTES => Some(Stage::TOO_LARGE),
             // The op and the log copy them.
