@@ -15,6 +15,7 @@ pub mod acl;
 pub mod clock;
 mod headroom;
 mod job;
+mod overgrowth;
 mod machine;
 pub mod scripts;
 pub mod settings;

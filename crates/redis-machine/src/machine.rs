@@ -19,6 +19,7 @@ use electrode_vr::{
 use crate::clock::ThreadClock;
 use crate::headroom::{Headroom, Resident};
 use crate::job::{Job, Workers};
+use crate::overgrowth::{Overgrowth, Reading};
 use crate::scripts::facts::Facts;
 use crate::scripts::{Needs, Resolved, Run};
 use crate::settings::{self, Given, shared};
@@ -40,7 +41,9 @@ struct Shared {
     time_slice: TimeSlice,
     thread_clock: Cell<Option<ThreadClock>>,
     resident: Cell<Option<Resident>>,
+    release: Cell<Option<fn()>>,
     is_defragmenting: Cell<bool>,
+    overgrowth: RefCell<Overgrowth>,
     /// With its start, while snapshots exist or defragmentation runs.
     headroom: RefCell<Option<(Instant, Headroom)>>,
     memory_wait: Arc<AtomicU64>,
@@ -114,6 +117,57 @@ impl Machine {
         self.0.resident.set(Some(resident));
     }
 
+    /// Sets the function that returns the allocator's free pages to the system at once.
+    pub fn set_release(&self, release: fn()) {
+        self.0.release.set(Some(release));
+    }
+
+    /// Starts a pass of defragmentation if the process has outgrown its memory limit. The event loop runs it while ops
+    /// pause. Without a turn of that loop, it runs here.
+    fn contain_growth(&self) {
+        if !self.has_outgrown_limit() {
+            return;
+        }
+        self.0.is_defragmenting.set(true);
+        if self.time_slice().is_stalled() && !self.store().has_clones() {
+            self.release_free_pages();
+            while !self.defragment(usize::MAX) {}
+            self.release_free_pages();
+            self.note_end_of_pass();
+        }
+    }
+
+    fn has_outgrown_limit(&self) -> bool {
+        let now = self.time_slice().total();
+        let mut overgrowth = self.0.overgrowth.borrow_mut();
+        if overgrowth.is_reading_due(now)
+            && let Some(limit) = self.store().memory_limit()
+            && let Some(resident) = self.resident()
+        {
+            let reading = Reading {
+                resident,
+                allocated: self.store().allocated_bytes(),
+            };
+            return overgrowth.needs_pass(now, limit, reading);
+        }
+        false
+    }
+
+    fn resident(&self) -> Option<u64> {
+        self.0.resident.get()?()
+    }
+
+    fn release_free_pages(&self) {
+        if let Some(release) = self.0.release.get() {
+            release();
+        }
+    }
+
+    fn note_end_of_pass(&self) {
+        let resident = self.resident().unwrap_or(0);
+        self.0.overgrowth.borrow_mut().end_pass(resident);
+    }
+
     /// For how many microseconds ops have waited for that reason. A thread that holds a snapshot can watch it.
     #[must_use]
     pub fn memory_wait(&self) -> &Arc<AtomicU64> {
@@ -130,7 +184,7 @@ impl Machine {
         let may_shrink = self.0.is_defragmenting.get() || self.store().has_clones();
         let resident = self.0.resident.get().filter(|_| may_shrink);
         let Some((resident, limit)) =
-            resident.and_then(|it| Some((it, self.stored_settings()?.memory_limit?)))
+            resident.zip(self.store().memory_limit())
         else {
             *known = None;
             return false;
@@ -204,7 +258,16 @@ impl Machine {
         let pass = &mut self.0.defragmentation.borrow_mut();
         let is_over = self.store_mut().defragment(pass, bytes);
         self.0.is_defragmenting.set(!is_over);
+        if is_over {
+            self.note_end_of_pass();
+        }
         is_over
+    }
+
+    /// Whether a pass is under way, or ops wait for one.
+    #[must_use]
+    pub fn is_defragmenting(&self) -> bool {
+        self.0.is_defragmenting.get()
     }
 
     /// The bytes that this has moved.
@@ -284,7 +347,10 @@ impl Machine {
             headroom.end_wait();
         }
         let result = match applying.filter(|((known, _), _)| known == context) {
-            None => self.time_slice().charge(|| apply(&mut self.store_mut())),
+            None => {
+                self.contain_growth();
+                self.time_slice().charge(|| apply(&mut self.store_mut()))
+            }
             Some((_, job)) => {
                 let (fork, result) = job.join();
                 self.store_mut().adopt(fork);

@@ -6,12 +6,17 @@ use std::time::{Duration, Instant};
 
 const LENGTH: Duration = Duration::from_millis(1);
 
+/// Ops that have run for this long in one step can't pause, as when a replica replaces its state.
+const STALL: Duration = Duration::from_millis(100);
+
 /// The time that ops have taken in this step of the event loop. Without a clock it is never used up.
 #[derive(Debug, Default)]
 pub struct TimeSlice {
     clock: Cell<Option<fn() -> Duration>>,
     used: Cell<Duration>,
     last: Cell<Duration>,
+    /// The time of all earlier slices; `None` until the event loop has begun.
+    earlier: Cell<Option<Duration>>,
 }
 
 impl TimeSlice {
@@ -29,6 +34,7 @@ impl TimeSlice {
 
     /// Begins the next slice.
     pub fn renew(&self) {
+        self.earlier.set(Some(self.total()));
         self.last.set(self.used.take());
     }
 
@@ -46,6 +52,16 @@ impl TimeSlice {
 
     pub(crate) fn is_used_up(&self) -> bool {
         self.used.get() >= LENGTH
+    }
+
+    /// The time that all ops have taken.
+    pub(crate) fn total(&self) -> Duration {
+        self.earlier.get().unwrap_or_default() + self.used.get()
+    }
+
+    /// Whether the event loop gets no turn between ops: the replica replays its log, or they can't pause.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.earlier.get().is_none() || self.used.get() >= STALL
     }
 
     pub(crate) fn charge<T>(&self, work: impl FnOnce() -> T) -> T {

@@ -148,6 +148,12 @@ impl Kv {
         field(&self.space, KEY, name)
     }
 
+    /// The memory limit in force, in bytes.
+    #[must_use]
+    pub fn memory_limit(&self) -> Option<u64> {
+        self.settings?.for_core.memory_limit
+    }
+
     /// The quota in bytes.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {

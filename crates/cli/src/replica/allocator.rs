@@ -46,6 +46,11 @@ fn collect(purges: bool) {
     }
 }
 
+/// Returns all free pages at once, for a replica that replays its log and serves nobody.
+pub(super) fn release_at_once() {
+    collect(true);
+}
+
 /// Starts the thread that does it. Returning a gigabyte would stall the replica's own.
 pub(super) fn return_freed_memory() -> io::Result<()> {
     // SAFETY: each call stores one number, and mimalloc works with the old or the new one.

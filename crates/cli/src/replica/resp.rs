@@ -248,6 +248,8 @@ impl ServerOptions {
             Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
         });
         machine.set_resident(electrode_redis_server::resident_bytes);
+        #[cfg(feature = "mimalloc")]
+        machine.set_release(super::allocator::release_at_once);
         machine.time_slice().set_clock(TimeSlice::real_time);
         let encrypted = self.tls.is_some();
         let reported = Reported {

@@ -120,7 +120,7 @@ impl Defragmenter {
     /// Does the work that is due.
     pub fn poll(&mut self, machine: &Machine, clock: &mut dyn FnMut() -> Time) {
         let now = clock();
-        if now >= self.next_check {
+        if now >= self.next_check || self.next_slice.is_none() && machine.is_defragmenting() {
             self.check(machine, now);
         }
         self.polls = self.polls.saturating_add(1);
@@ -169,7 +169,8 @@ impl Defragmenter {
         let has_shrunk = sizes.footprint + self.known.footprint / SLIGHT < self.known.footprint;
         let rests = now < self.rests_until && !is_eager && !has_shrunk;
         let part = if is_eager { SLIGHT } else { NOTABLE.0 };
-        if self.next_slice.is_none() && !rests && sizes.differ_from(self.known, part) {
+        let is_due = machine.is_defragmenting() || !rests && sizes.differ_from(self.known, part);
+        if self.next_slice.is_none() && is_due {
             (self.known, self.next_slice, self.begun) = (sizes, Some(now), now);
             self.lull.count_pass();
             self.is_needed = has_shrunk;
