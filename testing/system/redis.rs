@@ -1,6 +1,7 @@
 //! Existing client programs of Redis against a group of real replicas.
 
 mod adaptive;
+mod allowance;
 mod aof;
 mod archive;
 mod cache;

@@ -10,6 +10,7 @@ mod flags;
 pub(crate) mod io_threads;
 pub(crate) mod key;
 mod log;
+mod pools;
 mod reload;
 mod reserve;
 mod resources;
@@ -99,8 +100,9 @@ pub(crate) struct Replica {
     #[argh(option)]
     quota_mib: Option<u32>,
 
-    /// limit for the memory of the replica's process, in MiB, at least 256 (default: unlimited). At the limit the
-    /// store refuses writes or evicts keys. Like --quota-mib, it is a setting of the whole group
+    /// limit for the memory of the replica's process, in MiB: at least 256, or 0 for none (default: three quarters of
+    /// the smallest voter's machine or cgroup, shared among the replicas there). At the limit the store refuses writes
+    /// or evicts keys. Like --quota-mib, it is a setting of the whole group
     #[argh(option)]
     memory_limit_mib: Option<u32>,
 
@@ -270,7 +272,7 @@ impl Replica {
             read_leases: self.read_leases,
             backup_leases: self.backup_leases,
             policy: self.maxmemory_policy,
-            memory_limit: u64::from(self.memory_limit_mib.unwrap_or(0)) << 20,
+            memory_limit: self.memory_limit_mib.map(|mib| u64::from(mib) << 20),
         }
     }
 
@@ -461,18 +463,19 @@ impl Checked {
         }
         match arguments.memory_limit_mib {
             Some(_) if arguments.app != App::Kv => bail!("--memory-limit-mib needs --app kv"),
-            Some(mib) if u64::from(mib) < LEAST_MEMORY_MIB => {
+            Some(mib @ 1..) if u64::from(mib) < LEAST_MEMORY_MIB => {
                 bail!(
-                    "--memory-limit-mib {mib}: expected {LEAST_MEMORY_MIB} or more; --quota-mib limits the data alone"
+                    "--memory-limit-mib {mib}: expected {LEAST_MEMORY_MIB} or more, or 0 for no limit; --quota-mib limits the data alone"
                 )
             }
             _ => {}
         }
         match arguments.maxmemory_policy {
             Policy::NoEviction => {}
-            policy if arguments.quota_mib.or(arguments.memory_limit_mib).is_none() => {
+            _ if arguments.app != App::Kv => bail!("--maxmemory-policy needs --app kv"),
+            policy if arguments.quota_mib.is_none() && arguments.memory_limit_mib == Some(0) => {
                 bail!(
-                    "--maxmemory-policy {policy} needs --quota-mib or --memory-limit-mib, the size at which keys are evicted"
+                    "--maxmemory-policy {policy} needs --quota-mib or a memory limit, the size at which keys are evicted"
                 )
             }
             _ => {}

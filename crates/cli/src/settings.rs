@@ -68,6 +68,7 @@ fn act(group: &Group<'_>, words: &[String]) -> Result<String> {
                 .collect::<Result<_>>()?;
             let all = group.run(&[b"config", b"get"])?;
             let pairs = all.as_chunks().0.iter();
+            let pairs = pairs.filter(|[name, _]| name != settings::IS_LIMIT_AUTOMATIC);
             let wanted = pairs.filter(|[name, _]| names.is_empty() || names.contains(&&**name));
             Ok(wanted
                 .map(|[name, value]| format!("{name} {value}\n"))

@@ -49,6 +49,8 @@ struct Shared {
     memory_wait: Arc<AtomicU64>,
     /// This replica's flags, which the group gets if this primary stores the first settings.
     flags: Cell<settings::OtherFlags>,
+    /// Whether the group has run below level 7.
+    is_upgraded: Cell<bool>,
     /// Whether this replica's configuration lists other groups.
     has_other_groups: Cell<bool>,
     /// Whether it gives this group all slots, and whether this process has seen keys outside a cluster.
@@ -183,9 +185,7 @@ impl Machine {
         // Only these two give memory back while ops wait.
         let may_shrink = self.0.is_defragmenting.get() || self.store().has_clones();
         let resident = self.0.resident.get().filter(|_| may_shrink);
-        let Some((resident, limit)) =
-            resident.zip(self.store().memory_limit())
-        else {
+        let Some((resident, limit)) = resident.zip(self.store().memory_limit()) else {
             *known = None;
             return false;
         };
@@ -203,6 +203,11 @@ impl Machine {
     pub fn with_flags(self, flags: settings::OtherFlags) -> Machine {
         self.0.flags.set(flags);
         self
+    }
+
+    /// Records that the group has run below level 7, so that its first settings keep the defaults of that time.
+    pub fn note_upgrade(&self) {
+        self.0.is_upgraded.set(true);
     }
 
     /// Tells it whether this replica's configuration lists other groups of a cluster, and gives this one all slots.
@@ -513,6 +518,7 @@ impl CoreMachine for Machine {
                 let run = |long| {
                     Run::new(&self.store(), context, header, long, own)
                         .knowing(self.facts())
+                        .upgraded(self.0.is_upgraded.get())
                         .timed_by(self.0.thread_clock.get())
                         .joining(self.is_about_to_join(), !self.0.has_other_groups.get())
                 };

@@ -163,6 +163,7 @@ impl Run {
             admin: is_admin.then(|| First {
                 values: settings::first(store, flags),
                 op: context.log_op,
+                is_upgraded: false,
             }),
             long_time: long.then(|| settings::script_limit(store)),
             ..Run::on(
@@ -224,6 +225,14 @@ impl Run {
     pub(crate) fn joining(mut self, is_about_to_join: bool, is_alone: bool) -> Run {
         self.gate.is_alone = is_alone;
         self.gate.is_about_to_join = is_about_to_join;
+        self
+    }
+
+    /// The same for a group that may have run below level 7.
+    pub(crate) fn upgraded(mut self, is_upgraded: bool) -> Run {
+        if let Some(first) = &mut self.admin {
+            first.is_upgraded = is_upgraded;
+        }
         self
     }
 

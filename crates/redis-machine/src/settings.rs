@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod disks;
 mod edits;
 mod lease;
+pub mod machines;
 pub mod ports;
 mod report;
 mod request;
@@ -18,7 +19,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, READ_LEASES, READ_ONLY};
+use electrode_store::settings::{
+    AUTOMATIC, AUTOMATIC_LIMIT, MEMORY_LIMIT, NO_LIMIT, POLICY, QUOTA, READ_LEASES, READ_ONLY,
+};
 use electrode_store::{Kv, Policy, level};
 
 pub use report::{Report, Reports};
@@ -64,8 +67,11 @@ pub fn previous(name: &str) -> String {
     format!("previous {name}")
 }
 
-/// The events of a group that has never set them.
-pub const DEFAULT_EVENTS: &str = "AKE";
+/// The events of a group from before level 7 that has never set them. A later group stores that it has none.
+pub const EARLIER_EVENTS: &str = "AKE";
+
+/// The name under which an admin request's CONFIG GET reports whether the memory limit is automatic.
+pub const IS_LIMIT_AUTOMATIC: &str = "memory-limit-auto";
 
 /// Among a replica's recorded values: it has seen settings in the state, so the upgrade is complete.
 pub const STORED: &str = "stored";
@@ -104,10 +110,14 @@ pub const SETTINGS: &[Setting] = &[
         name: MEMORY_LIMIT,
         flag: Some("--memory-limit-mib"),
         parse: |text| {
-            let bytes = bytes(text).filter(|it| *it == 0 || *it >= LEAST_MEMORY_MIB << 20);
-            Some(bytes?.to_string())
+            let word = [AUTOMATIC, NO_LIMIT]
+                .into_iter()
+                .find(|word| text.eq_ignore_ascii_case(word));
+            let size = bytes(text).filter(|size| *size == 0 || *size >= LEAST_MEMORY_MIB << 20);
+            word.map(str::to_owned)
+                .or(size.map(|size| size.to_string()))
         },
-        expected: "a size of 256mb or more, such as 4gb, or 0 for no limit",
+        expected: "a size of 256mb or more, such as 4gb; auto; or 0 for no limit",
     },
     Setting {
         name: EVENTS,
@@ -155,12 +165,24 @@ pub const SETTINGS: &[Setting] = &[
 #[must_use]
 pub fn default_of(name: &str) -> Option<&'static str> {
     match name {
-        EVENTS => Some(DEFAULT_EVENTS),
+        EVENTS => Some(EARLIER_EVENTS),
         SCRIPT_LIMIT => Some("2000"),
         IDLE_TIMEOUT => Some("0"),
         READ_ONLY => Some("no"),
         _ => None,
     }
+}
+
+/// A stored setting as CONFIG GET shows it. The memory limit is the bytes in force, or 0.
+#[must_use]
+pub fn shown(store: &Kv, name: &str) -> Option<String> {
+    let stored = store.setting(name);
+    let value = match name {
+        MEMORY_LIMIT if store.is_limit_automatic() => store.setting(AUTOMATIC_LIMIT),
+        MEMORY_LIMIT if matches!(stored, Some(AUTOMATIC | NO_LIMIT)) => Some("0"),
+        _ => stored,
+    };
+    value.map(str::to_owned)
 }
 
 /// The value of [`SCRIPT_LIMIT`].
@@ -193,6 +215,7 @@ fn needs(name: &str, value: &str) -> (u32, &'static str) {
         (READ_LEASES, "all") => (level::CHAINS, "0.4.0"),
         (SCRIPT_LIMIT | IDLE_TIMEOUT, _) => (level::FINGERPRINTS, "0.5.0"),
         (READ_ONLY, _) => (level::MEASURED, "0.6.0"),
+        (MEMORY_LIMIT, AUTOMATIC | NO_LIMIT) => (level::SAFE_DEFAULTS, "0.7.0"),
         _ => (0, "0.3.0"),
     }
 }
@@ -235,8 +258,8 @@ pub struct OtherFlags {
     pub read_leases: bool,
     /// `--backup-leases`.
     pub backup_leases: bool,
-    /// `--memory-limit-mib` in bytes; 0: there is none.
-    pub memory_limit: u64,
+    /// `--memory-limit-mib` in bytes, if it is given; 0: there is no limit.
+    pub memory_limit: Option<u64>,
     /// `--maxmemory-policy`. A store without a quota has none.
     pub policy: Policy,
 }
@@ -251,10 +274,15 @@ pub fn given(quota: Option<u64>, policy: Policy, others: OtherFlags) -> Given {
         (false, true) => "yes",
         (false, false) => "no",
     };
+    // Earlier releases have recorded an absent flag as 0, and it must not seem to have changed.
+    let memory_limit = match others.memory_limit {
+        Some(0) => NO_LIMIT.to_owned(),
+        bytes => bytes.unwrap_or(0).to_string(),
+    };
     Given::from([
         (QUOTA.into(), quota.to_string()),
         (POLICY.into(), policy.to_string()),
-        (MEMORY_LIMIT.into(), others.memory_limit.to_string()),
+        (MEMORY_LIMIT.into(), memory_limit),
         (READ_LEASES.into(), read_leases.into()),
     ])
 }

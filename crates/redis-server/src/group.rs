@@ -27,6 +27,7 @@ mod idle;
 mod lagging;
 mod leased;
 mod link;
+mod machines;
 mod memory;
 mod old_levels;
 mod ops;
@@ -70,6 +71,7 @@ use idle::IdleClients;
 use lagging::GroupClock;
 use leased::LeasedReads;
 use link::Link;
+use machines::MachineReports;
 use memory::MemoryReports;
 use ops::Ops;
 use presence::Presence;
@@ -209,6 +211,7 @@ pub struct RedisServer {
     freshness: Freshness,
     presence: Presence,
     disks: DiskReports,
+    machines: MachineReports,
     memory: MemoryReports,
     sharding: Sharding,
     /// Whether it has no port, and nothing to do until the settings or the replica's state change.
@@ -257,6 +260,7 @@ impl RedisServer {
             freshness: Freshness::default(),
             presence: Presence::new(entropy[1].rotate_left(32) ^ entropy[2]),
             disks: DiskReports::default(),
+            machines: MachineReports::default(),
             memory: MemoryReports::default(),
             sharding: Sharding::new(!entropy[0]),
             is_idle: false,
@@ -299,6 +303,7 @@ impl RedisServer {
         if self.is_idle
             && self.own.is_unchanged(&self.service, replica)
             && self.disks.is_reported(&self.service, replica)
+            && self.machines.is_reported(&self.service, replica)
             && self.standing.view == replica.view
             && self.standing.leads == replica.leads
             && MemoryReports::due(&self.service, replica).is_none()
@@ -402,6 +407,7 @@ impl RedisServer {
         self.own.poll(context, replica);
         self.presence.poll(context, replica);
         self.disks.poll(context, replica);
+        self.machines.poll(context, replica, &self.own);
         self.memory.poll(context, replica);
         if let Some(evictor) = &mut self.evictor {
             evictor.poll(context);
@@ -421,6 +427,7 @@ impl RedisServer {
             self.own.deadline(),
             self.presence.deadline(&self.service),
             self.disks.deadline(),
+            self.machines.deadline(),
             self.memory.deadline(),
             self.evictor.as_deref().and_then(Evictor::deadline),
         ];
@@ -507,6 +514,7 @@ impl RedisServer {
         };
         self.follow_role();
         self.follow_topology(replica, sockets, has_new_primary);
+        self.follow_origin(replica.epoch);
         self.follow_settings();
         self.service.follow_memory();
         self.follow_cluster(sockets);

@@ -14,7 +14,6 @@ mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use electrode_redis_machine::settings::DEFAULT_EVENTS;
 use electrode_store::Kv;
 use electrode_store::watch::{Event, Wanted, class_of};
 use electrode_vr::Time;
@@ -69,7 +68,7 @@ impl Hub {
 
             peers: Peers::new(server),
 
-            notify: DEFAULT_EVENTS.into(),
+            notify: String::new(),
             master_names: vec![master_name.into()],
             ..Hub::default()
         }

@@ -30,7 +30,7 @@ use electrode_redis_machine::Machine;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::ports::Ports;
 use electrode_redis_machine::settings::{
-    EVENTS, Given, OLD_SCRIPT_LIMIT, SCRIPT_LIMIT, SETTINGS, default_of,
+    EVENTS, Given, OLD_SCRIPT_LIMIT, SCRIPT_LIMIT, SETTINGS, default_of, shown,
 };
 
 pub(crate) use metrics::Metric;
@@ -399,7 +399,7 @@ impl Service {
 
     /// The value of one of the group's settings.
     pub(crate) fn setting(&self, name: &str) -> String {
-        let stored = self.machine.store().setting(name).map(str::to_owned);
+        let stored = shown(&self.machine.store(), name);
         let first = || self.machine.first_settings().remove(name);
         let default = || match name {
             EVENTS => self.hub.notify.clone(),

@@ -2,6 +2,7 @@
 
 mod acl_against_redis;
 mod crowds;
+mod defaults;
 mod determinism;
 mod disks;
 mod drain;

@@ -38,7 +38,7 @@ mod supervisor;
 
 pub use electrode_dataplane::{Programs, Requests};
 pub use electrode_driver::{Interest, Local, LocalClient, Stopped};
-pub use electrode_status::metrics::{Metric, available_memory};
+pub use electrode_status::metrics::{Metric, available_memory, memory_pools};
 pub use electrode_status::{
     Accelerated, ClusterReport, DivergenceReport, DriverReport, PeerReport, ShardReport,
     StatusReport, UsageReport, query,

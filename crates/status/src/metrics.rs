@@ -25,7 +25,7 @@ use crate::report::{DriverReport, StatusReport};
 use crate::shards::Shards;
 use crate::{page, query};
 use machine::Machine;
-pub use machine::available_memory;
+pub use machine::{available_memory, memory_pools};
 
 /// How long the other replicas have to answer.
 const ANSWER: Duration = Duration::from_millis(300);

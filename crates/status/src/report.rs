@@ -289,6 +289,8 @@ pub struct UsageReport {
     pub disks_full: bool,
     /// The resident memory of the process.
     pub resident_bytes: Option<u64>,
+    /// The group's memory limit for that process, whether it is automatic or chosen.
+    pub memory_limit_bytes: Option<u64>,
     /// The memory of its machine, or the limit of its cgroup if that is less.
     pub available_bytes: Option<u64>,
     /// The cores that the process may use.

@@ -69,6 +69,7 @@ impl Meter {
             keys: get("store_keys"),
             data_bytes: get("store_data_bytes"),
             data_limit_bytes: get("store_data_limit_bytes").filter(|limit| *limit > 0),
+            memory_limit_bytes: get("store_memory_limit_bytes").filter(|limit| *limit > 0),
             store_full: get("store_full") == Some(1),
             disks_full: get("store_disk_full") == Some(1),
             ..UsageReport::default()

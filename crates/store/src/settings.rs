@@ -17,8 +17,17 @@ pub const KEY: &[u8] = b"settings";
 pub const QUOTA: &str = "maxmemory";
 /// The eviction policy.
 pub const POLICY: &str = "maxmemory-policy";
-/// The memory of a replica's process in bytes; 0: there is no limit.
+/// The memory of a replica's process: bytes, [`AUTOMATIC`] or [`NO_LIMIT`]. A 0 is what an absent flag gives, and what
+/// meant no limit below level 7.
 pub const MEMORY_LIMIT: &str = "memory-limit";
+/// The value of [`MEMORY_LIMIT`] under which [`AUTOMATIC_LIMIT`] applies.
+pub const AUTOMATIC: &str = "auto";
+/// The value of [`MEMORY_LIMIT`] under which no limit applies.
+pub const NO_LIMIT: &str = "none";
+/// The bytes that the voters' machines allow each replica, from level 7 on.
+pub const AUTOMATIC_LIMIT: &str = "automatic limit";
+/// A field that exists from a fall of [`AUTOMATIC_LIMIT`] until the data are known to fit. That limit evicts nothing meanwhile.
+pub const KEEPS_KEYS: &str = "keeps keys";
 /// `yes` while too many disks are nearly full.
 pub const DISK_FULL: &str = "disk full";
 /// Which replicas answer reads under a lease: `no`, `yes` (the primary) or `all`.
@@ -40,6 +49,12 @@ pub const COMPARED: [&str; 2] = ["quota_mib", "maxmemory_policy"];
 #[must_use]
 pub fn footprint_within(memory_limit: u64) -> u64 {
     Quota::footprint_within(memory_limit, true)
+}
+
+/// The field with the last value that a flag or a file gave a setting.
+#[must_use]
+pub fn last_given(name: &str) -> String {
+    format!("given {name}")
 }
 
 /// The fields that the store itself needs.
@@ -83,11 +98,20 @@ fn parsed<T: FromStr>(space: &Keyspace, name: &str) -> Option<T> {
     field(space, KEY, name)?.parse().ok()
 }
 
+/// Whether nobody has chosen a memory limit, or none. A 0 that differs from the flag is a choice from below level 7.
+fn is_limit_automatic(space: &Keyspace) -> bool {
+    let is_unset = |name: &str| field(space, KEY, name).is_none_or(|value| value == "0");
+    field(space, KEY, MEMORY_LIMIT) == Some(AUTOMATIC)
+        || is_unset(MEMORY_LIMIT) && is_unset(&last_given(MEMORY_LIMIT))
+}
+
 impl Settings {
     pub(crate) fn of(space: &Keyspace) -> Option<Settings> {
         let policy: Policy = parsed(space, POLICY)?;
         let bytes = Some(parsed(space, QUOTA)?).filter(|bytes| *bytes > 0);
-        let memory_limit = parsed(space, MEMORY_LIMIT).filter(|bytes| *bytes > 0);
+        let automatic = parsed(space, AUTOMATIC_LIMIT).filter(|_| is_limit_automatic(space));
+        let chosen = parsed(space, MEMORY_LIMIT).filter(|bytes| *bytes > 0);
+        let memory_limit = chosen.or(automatic);
         let is_disk_full = field(space, KEY, DISK_FULL) == Some("yes");
         let has_limit = bytes.or(memory_limit).is_some();
         let within = |limit| Quota::footprint_within(limit, space.measured.is_some());
@@ -99,6 +123,7 @@ impl Settings {
             } else {
                 Policy::NoEviction
             },
+            keeps_keys: automatic.is_some() && field(space, KEY, KEEPS_KEYS).is_some(),
             is_disk_full,
         };
         Some(Settings {
@@ -152,6 +177,27 @@ impl Kv {
     #[must_use]
     pub fn memory_limit(&self) -> Option<u64> {
         self.settings?.for_core.memory_limit
+    }
+
+    /// Whether that limit follows the voters' machines.
+    #[must_use]
+    pub fn is_limit_automatic(&self) -> bool {
+        self.setting(AUTOMATIC_LIMIT).is_some() && is_limit_automatic(&self.space)
+    }
+
+    /// Whether that limit refuses growth instead of evicting, because of [`KEEPS_KEYS`].
+    #[must_use]
+    pub fn keeps_keys(&self) -> bool {
+        self.quota.is_some_and(|quota| quota.keeps_keys)
+    }
+
+    /// Whether the data are known to be below a memory limit. An estimate doesn't show that.
+    #[must_use]
+    pub fn fits_within(&self, limit: u64) -> bool {
+        match self.space.measured {
+            Some(_) => self.footprint() < footprint_within(limit),
+            None => self.is_empty(),
+        }
     }
 
     /// The quota in bytes.

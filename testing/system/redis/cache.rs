@@ -97,12 +97,12 @@ fn every_replica_learns_how_often_a_key_is_used() {
 }
 
 #[test]
-fn a_policy_without_a_quota_is_refused() {
+fn a_policy_without_any_limit_is_refused() {
     let launch = crate::launch(crate::timeout_factor());
     let group = electrode_lab::TestGroup::on_loopback(3, false, &launch);
     for (flags, words) in [
         ("allkeys-mru", "expected one of noeviction, allkeys-lru"),
-        ("allkeys-lru", "needs --quota-mib"),
+        ("allkeys-lru --memory-limit-mib 0", "needs --quota-mib"),
     ] {
         let line = format!("replica --index 0 --maxmemory-policy {flags}");
         let output = group.run(&line.split(' ').collect::<Vec<_>>());

@@ -108,6 +108,7 @@ const GATE: &[&str] = &[
     "cli/system::group::streams::",
     "cli/system::redis::adaptive::",
     "cli/system::redis::aof::",
+    "cli/system::redis::allowance::",
     "cli/system::redis::archive::a_gap",
     "cli/system::redis::archive::every_moment",
     "cli/system::redis::cluster::archive::a_replaced",

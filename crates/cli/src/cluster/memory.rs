@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use electrode_redis_machine::settings::{self, LEAST_MEMORY_MIB};
+use electrode_redis_machine::settings::{self, IS_LIMIT_AUTOMATIC, LEAST_MEMORY_MIB};
 use electrode_replica::query::Answer;
 use electrode_store::cluster::{Shard, Survey};
-use electrode_store::settings::{MEMORY_LIMIT, POLICY, QUOTA, footprint_within};
+use electrode_store::settings::{
+    AUTOMATIC, MEMORY_LIMIT, NO_LIMIT, POLICY, QUOTA, footprint_within,
+};
 use indicatif::HumanBytes;
 
 use super::moving::report;
@@ -30,7 +32,11 @@ pub(super) fn parse_limit(text: &str) -> Result<u64> {
     let value = setting.value(text.as_bytes());
     let value =
         value.map_err(|_| anyhow!("--memory-limit {text}: expected {}", setting.expected))?;
-    Ok(value.parse()?)
+    ensure!(
+        value != AUTOMATIC,
+        "--memory-limit {text}: run `electrode config set memory-limit auto`, and leave this option out"
+    );
+    Ok(if value == NO_LIMIT { 0 } else { value.parse()? })
 }
 
 fn or_unlimited(bytes: u64) -> u64 {
@@ -52,13 +58,20 @@ pub(super) struct Memory<'a> {
     present: u64,
     /// `--memory-limit`.
     given: Option<u64>,
+    /// What an automatic limit will be once the new shards run, unless a limit is given.
+    automatic: Option<u64>,
     quota: u64,
     /// Whether the policy evicts any key at a limit.
     is_cache: bool,
 }
 
 impl<'a> Memory<'a> {
-    pub(super) fn of(group: &'a Group<'a>, given: Option<u64>) -> Result<Memory<'a>> {
+    /// The limits for a change from `before` shards to `count`.
+    pub(super) fn of(
+        group: &'a Group<'a>,
+        given: Option<u64>,
+        (before, count): (Shard, Shard),
+    ) -> Result<Memory<'a>> {
         let settings = group.run(&[b"config", b"get"])?;
         let setting = |wanted: &str| {
             let mut pairs = settings.as_chunks().0.iter();
@@ -66,17 +79,23 @@ impl<'a> Memory<'a> {
             pair.map(|[_, value]| value)
                 .with_context(|| format!("the cluster reports no {wanted}"))
         };
+        let present = or_unlimited(setting(MEMORY_LIMIT)?.parse()?);
+        // Shards that leave share the machines until their slots have moved.
+        let share_mib = (present >> 20) * u64::from(before) / u64::from(count.max(before));
+        let is_automatic = given.is_none() && setting(IS_LIMIT_AUTOMATIC).is_ok();
         Ok(Memory {
             group,
-            present: or_unlimited(setting(MEMORY_LIMIT)?.parse()?),
+            present,
+            automatic: is_automatic.then_some(share_mib.max(LEAST_MEMORY_MIB) << 20),
             given: given.map(or_unlimited),
             quota: or_unlimited(setting(QUOTA)?.parse()?),
-            is_cache: setting(POLICY)?.starts_with("allkeys"),
+            // An automatic limit evicts nothing when it falls.
+            is_cache: setting(POLICY)?.starts_with("allkeys") && !(is_automatic && count > before),
         })
     }
 
     fn wanted(&self) -> u64 {
-        self.given.unwrap_or(self.present)
+        self.given.or(self.automatic).unwrap_or(self.present)
     }
 
     /// Fails if the smallest machine can't hold the new number of shards. It only warns if the operator has given the limit, or
@@ -252,6 +271,11 @@ fn estimates(shards: &Shards, goal: &Goal) -> Result<BTreeMap<Shard, Estimate>> 
 impl fmt::Display for Memory<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [limit, quota] = [self.wanted(), self.quota].map(as_argument);
+        let limit = if self.automatic.is_some() {
+            AUTOMATIC
+        } else {
+            &limit
+        };
         write!(f, "{QUOTA} {quota} and {MEMORY_LIMIT} {limit}")
     }
 }

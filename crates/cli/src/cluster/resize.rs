@@ -172,7 +172,7 @@ impl<'a> Resizing<'a> {
             return Ok(None);
         }
         self.expect_catalog()?;
-        let memory = Memory::of(self.group, self.memory_limit)?;
+        let memory = Memory::of(self.group, self.memory_limit, (self.present, count))?;
         memory.check_machines(&self.status(0), (self.present, count))?;
         memory.check_data(shards, goal)?;
         let change = match self.present {

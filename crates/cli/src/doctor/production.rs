@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use electrode::Config;
+use electrode_redis_machine::settings::IS_LIMIT_AUTOMATIC;
 use electrode_replica::StatusReport;
 use electrode_replica::query::Answer;
 
@@ -191,7 +192,12 @@ fn least_memory(reports: &[&StatusReport]) -> Option<(u64, u8)> {
     reports.iter().filter_map(of).min()
 }
 
-fn memory_limit(limit: u64, least_memory: Option<(u64, u8)>, shards: u64) -> Finding {
+fn memory_limit(
+    limit: u64,
+    is_automatic: bool,
+    least_memory: Option<(u64, u8)>,
+    shards: u64,
+) -> Finding {
     let detail = match least_memory {
         _ if limit == 0 => {
             "there is none, so clients can exhaust every replica's memory at once".to_owned()
@@ -206,9 +212,20 @@ fn memory_limit(limit: u64, least_memory: Option<(u64, u8)>, shards: u64) -> Fin
             },
             memory >> 20
         ),
+        _ if is_automatic => {
+            return Finding::ok(
+                MEMORY,
+                format!("{limit} bytes, from the smallest voter's memory"),
+            );
+        }
         _ => return Finding::ok(MEMORY, format!("{limit} bytes")),
     };
-    Finding::note(MEMORY, detail).remedy("electrode config set memory-limit SIZE")
+    let remedy = if is_automatic {
+        "add memory: this is the lowest limit"
+    } else {
+        "electrode config set memory-limit auto, or a size"
+    };
+    Finding::note(MEMORY, detail).remedy(remedy)
 }
 
 fn store(
@@ -223,7 +240,8 @@ fn store(
         .iter()
         .find(|[name, _]| name == "memory-limit");
     let limit = limit.map_or(Ok(0), |[_, bytes]| bytes.parse())?;
-    let memory = memory_limit(limit, least_memory, shards);
+    let is_automatic = settings.iter().any(|word| word == IS_LIMIT_AUTOMATIC);
+    let memory = memory_limit(limit, is_automatic, least_memory, shards);
     let users = group.run_in(config, &[b"acl", b"list"])?;
     let open = users.iter().filter_map(|line| {
         let words: Vec<_> = line.split(' ').collect();
@@ -264,11 +282,11 @@ mod tests {
             (memory, least, "no reserve at replica 1"),
             (memory, None, "bytes"),
         ] {
-            let finding = memory_limit(limit, memory, 1);
+            let finding = memory_limit(limit, false, memory, 1);
             assert!(finding.detail.contains(expected), "{finding:?}");
         }
         assert!(
-            memory_limit(memory / 2, least, 2)
+            memory_limit(memory / 2, false, least, 2)
                 .detail
                 .contains("each of 2 shards leave no reserve")
         );

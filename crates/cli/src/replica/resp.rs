@@ -30,6 +30,7 @@ use super::Replica;
 use super::app::App;
 use super::credentials::{self, CLIENT_KEYS, TLS, USERS, named_or_secret};
 use super::flags::{Flags, Quota, Writer};
+use super::pools::Pools;
 use super::reload::Reloads;
 use super::reserve::Reserve;
 use super::resources::{Needs, Resources};
@@ -293,6 +294,7 @@ impl ServerOptions {
             sockets,
             machine,
             defragmenter: Defragmenter::default(),
+            pools: Pools::default(),
             reserve,
             reloads,
             reported,
@@ -306,6 +308,7 @@ pub(super) struct Port {
     sockets: Sockets,
     machine: Machine,
     defragmenter: Defragmenter,
+    pools: Pools,
     reserve: Reserve,
     reloads: Reloads,
     reported: Reported,
@@ -336,6 +339,7 @@ impl LocalClient for Port {
         }
         #[cfg(feature = "mimalloc")]
         super::allocator::release_pages(replica.clock);
+        self.pools.poll(&mut self.server, (replica.clock)());
         let interest = self.server.poll(&mut replica, &mut self.sockets);
         self.defragmenter.poll(&self.machine, replica.clock);
         #[cfg(feature = "mimalloc")]

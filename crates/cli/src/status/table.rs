@@ -197,6 +197,16 @@ fn details(index: usize, report: &StatusReport) -> Vec<String> {
             report.reads
         ));
     }
+    if let Some(usage) = report.usage.as_ref().filter(|_| report.role == "primary")
+        && let Some(limit) = usage.memory_limit_bytes
+    {
+        let full = if usage.store_full {
+            "; the store is full, and refuses to grow"
+        } else {
+            ""
+        };
+        lines.push(format!("memory limit {} MiB{full}", limit >> 20));
+    }
     for member in &report.level_awaits {
         lines.push(format!("the group stays at feature level {} until replica {member} takes part with this release. Start, upgrade or remove that replica",
             report.level

@@ -1,11 +1,15 @@
 //! Runs a command of an admin request at the primary. A command that is refused has changed nothing.
 
-use electrode_store::Stage;
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::settings::{KEY, SINCE};
+pub(super) use electrode_store::settings::last_given;
+use electrode_store::settings::{KEY, MEMORY_LIMIT, NO_LIMIT, SINCE};
+use electrode_store::{Stage, level};
 use electrode_vr::OpNumber;
 
-use super::{Given, PASSWORD, SETTINGS, default_of, disks, find, ports, refusal, report, users};
+use super::{
+    EVENTS, Given, IS_LIMIT_AUTOMATIC, PASSWORD, SETTINGS, default_of, disks, find, machines,
+    ports, refusal, report, users,
+};
 use crate::acl::User;
 
 /// The answer's items, or an error.
@@ -16,15 +20,12 @@ pub(super) type Reply = Result<Vec<u8>, String>;
 pub(crate) struct First {
     pub(crate) values: Given,
     pub(crate) op: OpNumber,
+    /// Whether the group has run below level 7, where keyspace events were on.
+    pub(crate) is_upgraded: bool,
 }
 
 /// The settings on the working copy.
 pub(super) struct State<'a>(pub(super) &'a mut Stage);
-
-/// The field with the last value that a flag or a file gave a setting.
-pub(super) fn last_given(name: &str) -> String {
-    format!("given {name}")
-}
 
 impl State<'_> {
     /// Runs a command in the internal database, and returns the strings in its answer.
@@ -60,14 +61,21 @@ pub(super) fn array(strings: &[String]) -> Reply {
 
 /// Runs CONFIG or ACL, and returns the items of the answer.
 pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> {
+    let has_safe_defaults = stage.level() >= level::SAFE_DEFAULTS;
     let mut state = State(stage);
     if state.get(SINCE).is_none() {
         for (name, value) in &first.values {
-            // Only the primary has a lease then.
-            let is_known = super::is_known_at(state.0.level(), name, value);
-            let value = if is_known { value } else { "yes" };
+            // An earlier level spells no limit as 0, and has a lease only for the primary.
+            let (value, given) = match value.as_str() {
+                value if super::is_known_at(state.0.level(), name, value) => (value, value),
+                NO_LIMIT => ("0", NO_LIMIT),
+                _ => ("yes", "yes"),
+            };
             state.set(name, value);
-            state.set(&last_given(name), value);
+            state.set(&last_given(name), given);
+        }
+        if has_safe_defaults && !first.is_upgraded {
+            state.set(EVENTS, "");
         }
         state.set(SINCE, &first.op.0.to_string());
     }
@@ -79,6 +87,9 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
         [b"config", b"ports", replica, text] => ports::take(&mut state, replica, text),
         [b"config", b"down", voters] => ports::take_down(&mut state, voters),
         [b"config", b"disks", words @ ..] => disks::take(&mut state, words),
+        [b"config", b"memory", words @ ..] if has_safe_defaults => {
+            machines::take(&mut state, words)
+        }
         [b"config", b"lease", verb, token, time, line] => {
             super::lease::take(&mut state, [verb, token, time, line])
         }
@@ -95,12 +106,17 @@ pub(crate) fn run(stage: &mut Stage, first: &First, words: &[&[u8]]) -> Vec<u8> 
 
 /// Each name, followed by its value.
 fn get(state: &mut State<'_>) -> Reply {
+    let store = state.0.snapshot();
     let pairs = SETTINGS.iter().flat_map(|setting| {
         let default = || default_of(setting.name).unwrap_or_default().into();
-        let value = state.get(setting.name).unwrap_or_else(default);
+        let value = super::shown(&store, setting.name).unwrap_or_else(default);
         [setting.name.to_owned(), value]
     });
-    array(&pairs.collect::<Vec<_>>())
+    let mut pairs: Vec<_> = pairs.collect();
+    if store.is_limit_automatic() {
+        pairs.extend([IS_LIMIT_AUTOMATIC.into(), "yes".into()]);
+    }
+    array(&pairs)
 }
 
 fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
@@ -138,8 +154,10 @@ fn set(state: &mut State<'_>, words: &[&[u8]]) -> Reply {
             &[b"resetpass", rule],
         )?;
     }
-    values
-        .iter()
-        .for_each(|(name, value)| state.set(name, value));
+    for (name, value) in &values {
+        // A stored 0 would mean that nobody has chosen a limit.
+        let is_none = *name == MEMORY_LIMIT && value == "0" && level >= level::SAFE_DEFAULTS;
+        state.set(name, if is_none { NO_LIMIT } else { value });
+    }
     ok()
 }

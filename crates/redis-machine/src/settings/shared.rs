@@ -11,13 +11,13 @@ use electrode_store::settings::{POLICY, READ_LEASES, USERS};
 use sha2::{Digest as _, Sha256};
 
 use super::stamps::{self, STAMPS};
-use super::{DEFAULT_EVENTS, EVENTS, Reports, catalog};
+use super::{EARLIER_EVENTS, EVENTS, Reports, catalog};
 use crate::acl::Users;
 
 /// The settings that every cluster with a catalog shares, and their defaults.
 pub const SETTINGS: [(&str, &str); 3] = [
     (POLICY, "noeviction"),
-    (EVENTS, DEFAULT_EVENTS),
+    (EVENTS, EARLIER_EVENTS),
     (READ_LEASES, "no"),
 ];
 

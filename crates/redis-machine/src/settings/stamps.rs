@@ -65,8 +65,9 @@ fn rank<'a>(name: &[u8], (stamp, value): Version<'a>) -> (u64, bool, Option<&'a 
     let is_it = |(setting, default): &(&str, &str)| {
         name[1..] == *setting.as_bytes() && value == Some(default.as_bytes())
     };
-    let is_default =
-        value == Some(OPEN.1.as_bytes()) || name[0] == SETTING && SETTINGS.iter().any(is_it);
+    // A new group has no keyspace events.
+    let is_default = value == Some(OPEN.1.as_bytes())
+        || name[0] == SETTING && (SETTINGS.iter().any(is_it) || value == Some(b""));
     (stamp, !is_default, value)
 }
 

@@ -302,6 +302,7 @@ fn in_the_third_version_messages_are_pushed_between_answers() {
 fn channels_tell_of_changed_keys_in_the_words_of_redis() {
     let mut lab = Lab::new("");
     let [ear, other] = [lab.connect(), lab.connect()];
+    lab.say(&other, b"config set notify-keyspace-events KEA\r\n");
     lab.say(&ear, b"psubscribe __keyevent@0__:*\r\n");
     for (input, expected) in [
         ("set a 1", "set a"),

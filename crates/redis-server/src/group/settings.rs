@@ -4,16 +4,16 @@
 use electrode_driver::Local;
 use electrode_redis_machine::acl::Users;
 use electrode_redis_machine::settings::{
-    self, DEFAULT_EVENTS, EVENTS, Given, Removals, Report, Reports, SHARDS, SHARDS_EDITED, STORED,
+    self, EARLIER_EVENTS, EVENTS, Given, Removals, Report, Reports, SHARDS, SHARDS_EDITED, STORED,
     USERS_FILE,
 };
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::Commands;
 use electrode_store::error_kind::ErrorKind;
-use electrode_store::settings::USERS;
-use electrode_store::{Policy, level};
+use electrode_store::settings::{AUTOMATIC, MEMORY_LIMIT, USERS};
+use electrode_store::{Kv, Policy, level};
 use electrode_vr::rules::{Rule, kept};
-use electrode_vr::{Standing, Time, View};
+use electrode_vr::{Epoch, Standing, Time, View};
 
 use super::ops::Context;
 use super::{MS, RedisServer};
@@ -49,6 +49,10 @@ pub(super) struct Own {
     retry_at: Option<Time>,
     /// Whether the log has been told which given values aren't the group's.
     has_compared: bool,
+    /// Whether the group has run below level 7.
+    is_upgraded: bool,
+    /// The automatic memory limit that was last logged.
+    automatic_limit: Option<u64>,
 }
 
 impl Own {
@@ -71,6 +75,11 @@ impl Own {
                 replica.epoch.number,
                 service.machine.store().settings_version(),
             ))
+    }
+
+    /// Whether a flag has changed, and the group hasn't taken its value yet.
+    pub(super) fn has_unsent(&self, name: &str) -> bool {
+        self.given.get(name) != self.settled.get(name)
     }
 
     /// Sends a report if the state lacks something of it.
@@ -124,7 +133,8 @@ impl Own {
         let is_first = store.settings_version().is_none();
         // CONFIG SET came during the upgrade.
         let events = context.service.hub.notify.clone();
-        let has_events = store.setting(EVENTS).is_none() && events != DEFAULT_EVENTS;
+        let has_events =
+            self.is_upgraded && store.setting(EVENTS).is_none() && events != EARLIER_EVENTS;
         if context.standing.level < level::SETTINGS
             || !(report.is_news_to(&store, context.standing.level)
                 || has_events
@@ -240,7 +250,13 @@ impl Own {
             return;
         }
         for (name, given) in &self.given {
-            match store.setting(name).filter(|stored| stored != given) {
+            // An absent flag asks for nothing but the automatic limit.
+            let is_default =
+                |stored: &str| (&**name, &**given, stored) == (MEMORY_LIMIT, "0", AUTOMATIC);
+            match store
+                .setting(name)
+                .filter(|stored| stored != given && !is_default(stored))
+            {
                 Some(_) if name == USERS_FILE => tracing::warn!(
                     "the group's users differ from the users file, and apply; ACL LOAD or `electrode users load` replaces them"
                 ),
@@ -253,6 +269,19 @@ impl Own {
                 ),
                 None => {}
             }
+        }
+    }
+
+    /// Logs an automatic memory limit that has changed.
+    fn log_limit(&mut self, store: &Kv) {
+        let limit = store.memory_limit().filter(|_| store.is_limit_automatic());
+        if std::mem::replace(&mut self.automatic_limit, limit) != limit
+            && let Some(bytes) = limit
+        {
+            tracing::info!(
+                "the automatic memory limit is {} MiB; `electrode config set memory-limit` replaces it",
+                bytes >> 20
+            );
         }
     }
 
@@ -288,6 +317,28 @@ impl RedisServer {
         self.is_idle = false;
     }
 
+    /// Switches keyspace events on once the group turns out to be from before level 7, unless it has set them. A
+    /// restored group begins at this release's level, so only its settings show that.
+    pub(super) fn follow_origin(&mut self, epoch: &Epoch) {
+        if self.own.is_upgraded {
+            return;
+        }
+        let store = self.service.machine.store();
+        let began_earlier = epoch
+            .levels
+            .first()
+            .is_some_and(|(_, first)| *first < level::SAFE_DEFAULTS);
+        let version = store.settings_version();
+        let has_earlier_settings =
+            version.is_some() && version != self.own.version && store.setting(EVENTS).is_none();
+        if began_earlier || has_earlier_settings {
+            self.own.is_upgraded = true;
+            self.service.machine.note_upgrade();
+            let letters = store.setting(EVENTS).unwrap_or(EARLIER_EVENTS);
+            letters.clone_into(&mut self.service.hub.notify);
+        }
+    }
+
     /// Takes the settings and the users from the state, if they have changed.
     pub(super) fn follow_settings(&mut self) {
         let loaded = self.service.loaded.take();
@@ -304,6 +355,7 @@ impl RedisServer {
         if let Some(letters) = store.setting(EVENTS) {
             letters.clone_into(&mut self.service.hub.notify);
         }
+        self.own.log_limit(&store);
         let raise = settings::script_limit(&store).saturating_sub(settings::USUAL_SCRIPT_LIMIT);
         self.service.longer_scripts = u64::try_from(raise.as_nanos()).unwrap_or(0);
         self.idle.follow(&store, self.service.now);

@@ -143,6 +143,8 @@ impl Service {
             "used_memory_allocated": self.machine.store().allocated_bytes(),
             "active_defrag_moved_bytes": self.machine.defragmented_bytes(),
             "lazyfree_pending_objects": electrode_store::lazy_free::pending(),
+            "memory_limit": self.machine.store().memory_limit().unwrap_or(0),
+            "memory_limit_auto": u8::from(self.machine.store().is_limit_automatic()),
             "maxmemory_footprint": self.machine.store().most_footprint().unwrap_or(0),
             "number_of_cached_scripts": self.machine.store().internal_len(scripts::TEXTS),
             "maxmemory": most,

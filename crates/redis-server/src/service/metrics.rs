@@ -11,7 +11,7 @@ pub(crate) type Metric = (&'static str, &'static str, u64);
 impl Service {
     pub(crate) fn metrics(&self) -> Vec<Metric> {
         let store = self.machine.store();
-        let evicts = store.policy() != Policy::NoEviction;
+        let evicts = store.policy() != Policy::NoEviction && !store.keeps_keys();
         let (data, data_limit) = store.closest_limit().unwrap_or((store.footprint(), 0));
         let mut metrics = vec![
             (
@@ -28,6 +28,11 @@ impl Service {
                 "store_quota_bytes",
                 "The quota; 0 if there is none.",
                 self.quota(),
+            ),
+            (
+                "store_memory_limit_bytes",
+                "The memory limit in force, whether it is automatic or chosen; 0 if there is none.",
+                store.memory_limit().unwrap_or(0),
             ),
             (
                 "store_footprint_bytes",

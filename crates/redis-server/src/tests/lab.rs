@@ -20,10 +20,10 @@ pub(crate) struct Lab {
     pub(crate) server: RedisServer,
     pub(crate) machine: Machine,
     pub(crate) sockets: Sockets,
-    epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The requests that were answered, and the entries of the log.
     pub(crate) ops: u64,
-    entries: u64,
+    pub(crate) entries: u64,
     /// The last op that the server sent for the log, and the last one that was executed.
     pub(crate) sent: Vec<u8>,
     pub(crate) executed: Vec<u8>,

@@ -1,5 +1,6 @@
 //! The replica's memory, and the space on the filesystem of its state directory.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,31 +85,48 @@ pub(crate) fn resident_bytes() -> Option<u64> {
 /// The bytes of memory that this process may use: the machine's, or the limit of its cgroup.
 #[must_use]
 pub fn available_memory() -> Option<u64> {
-    memory_limit(Path::new("/"))
+    memory_pools().into_iter().map(|(_, bytes)| bytes).min()
 }
 
-/// `root` has `proc` and `sys`. The limit of each enclosing cgroup applies, in cgroup version 2 or 1.
-fn memory_limit(root: &Path) -> Option<u64> {
+/// The machine's memory, and that of each enclosing cgroup that has less. Each has a name that is the same in all
+/// processes that share it, whatever their namespaces.
+#[must_use]
+pub fn memory_pools() -> Vec<(String, u64)> {
+    pools_below(Path::new("/")).unwrap_or_default()
+}
+
+/// `root` has `proc` and `sys`, with cgroups of version 2 or 1.
+fn pools_below(root: &Path) -> Option<Vec<(String, u64)>> {
     let read = |path: &Path| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     let memory = read(Path::new("proc/meminfo"));
     let kib = memory
         .strip_prefix("MemTotal:")?
         .split_whitespace()
         .next()?;
-    let mut limit = kib.parse::<u64>().ok()? << 10;
+    let total = kib.parse::<u64>().ok()? << 10;
+    let boot = read(Path::new("proc/sys/kernel/random/boot_id"));
+    let boot = boot.trim();
+    let mut pools = vec![(format!("machine:{boot}"), total)];
     for line in read(Path::new("proc/self/cgroup")).lines() {
         let (mount, file, own) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", own] => ("sys/fs/cgroup", "memory.max", own),
             [_, "memory", own] => ("sys/fs/cgroup/memory", "memory.limit_in_bytes", own),
             _ => continue,
         };
-        let groups = Path::new(own.trim_start_matches('/')).ancestors();
-        let texts = groups.map(|group| read(&Path::new(mount).join(group).join(file)));
-        limit = texts
-            .filter_map(|it| it.trim().parse().ok())
-            .fold(limit, u64::min);
+        for group in Path::new(own.trim_start_matches('/')).ancestors() {
+            let directory = root.join(mount).join(group);
+            if let Ok(bytes) = read(&directory.join(file)).trim().parse()
+                && bytes < total
+                && let Ok(found) = directory.metadata()
+            {
+                pools.push((
+                    format!("cgroup:{boot}:{}:{}", found.dev(), found.ino()),
+                    bytes,
+                ));
+            }
+        }
     }
-    Some(limit)
+    Some(pools)
 }
 
 #[cfg(test)]
@@ -128,7 +146,14 @@ mod tests {
             let path = root.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
-            assert_eq!(memory_limit(root.path()), Some(limit), "{text}");
+            let sizes = pools_below(root.path())
+                .unwrap()
+                .into_iter()
+                .map(|(_, bytes)| bytes);
+            assert_eq!(sizes.min(), Some(limit), "{text}");
         }
+        let pools = pools_below(root.path()).unwrap();
+        let names: std::collections::BTreeSet<_> = pools.iter().map(|(name, _)| name).collect();
+        assert_eq!(names.len(), 3, "{pools:?}");
     }
 }

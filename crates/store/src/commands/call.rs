@@ -501,8 +501,14 @@ impl<'a> Call<'a> {
     }
 
     /// Collects items of `bytes` each, and stops at the first one for which there is no working memory.
-    pub(crate) fn gather<T>(&mut self, items: impl Iterator<Item = T>, bytes: usize) -> Done<Vec<T>> {
-        items.map(|item| self.hold(1, bytes).map(|()| item)).collect()
+    pub(crate) fn gather<T>(
+        &mut self,
+        items: impl Iterator<Item = T>,
+        bytes: usize,
+    ) -> Done<Vec<T>> {
+        items
+            .map(|item| self.hold(1, bytes).map(|()| item))
+            .collect()
     }
 
     /// How many steps it has taken.

@@ -296,9 +296,12 @@ impl<'a> Query<'a> {
             }
         }
         let find = move |element| {
-            patterns
-                .iter()
-                .map(move |pattern| pattern.find(space, &self.joined, element, |_| Ok(())).ok().flatten())
+            patterns.iter().map(move |pattern| {
+                pattern
+                    .find(space, &self.joined, element, |_| Ok(()))
+                    .ok()
+                    .flatten()
+            })
         };
         Ok((count, elements.into_iter().flat_map(find)))
     }

@@ -178,7 +178,10 @@ impl<'a> Query<'a> {
 
     /// The members that are found, in any order.
     fn sources<'s>(&self, space: &'s Keyspace) -> Done<Vec<Source<'s>>> {
-        self.keys.iter().map(|key| Source::read(space, key)).collect()
+        self.keys
+            .iter()
+            .map(|key| Source::read(space, key))
+            .collect()
     }
 
     /// The members that all sources have, with their scores.
@@ -187,7 +190,10 @@ impl<'a> Query<'a> {
         call: &mut Call<'_>,
         sources: &'q [Source<'s>],
     ) -> Done<Box<dyn Iterator<Item = (Element<'s>, f64)> + 'q>> {
-        let smallest = sources.iter().zip(0..).min_by_key(|(source, _)| source.len());
+        let smallest = sources
+            .iter()
+            .zip(0..)
+            .min_by_key(|(source, _)| source.len());
         let (smallest, own) = smallest.expect("there is at least one key");
         smallest.spend(call, sources.len())?;
         let shared = smallest.members().filter_map(move |(member, known)| {
@@ -225,7 +231,10 @@ impl<'a> Query<'a> {
                 let alone =
                     |member: SortKey<'_>| others.iter().all(|it| it.score(member).is_none());
                 let members = sources[0].members();
-                call.gather(members.filter(|(member, _)| alone(by_name(member))), GATHERED_BYTES)?
+                call.gather(
+                    members.filter(|(member, _)| alone(by_name(member))),
+                    GATHERED_BYTES,
+                )?
             }
             Combination::Intersection => {
                 let shared = self.intersection(call, &sources)?;

@@ -62,7 +62,8 @@ impl Kv {
             (header, body) = Header::read(&joined).expect("it was checked");
         }
         let is_limited = long && context.level >= level::CHAINS;
-        let runner = Runner::new(header.seed, context.level, long).within(is_limited.then_some(self));
+        let runner =
+            Runner::new(header.seed, context.level, long).within(is_limited.then_some(self));
         let result = match header.kind {
             Kind::Index => self.read_index(context.elapsed).encode(),
             Kind::Effects => self.apply_effects(context, body),

@@ -124,7 +124,9 @@ impl Quota {
             let key = &*entry.key.whole();
             if !is_lock(db, key) && (db, key) != (space.selected(), growing) {
                 bytes = bytes.saturating_sub(entry.bytes());
-                memory = memory.saturating_sub(space.estimate().of(&entry));
+                if !self.keeps_keys {
+                    memory = memory.saturating_sub(space.estimate().of(&entry));
+                }
             }
             (self.bytes.saturating_sub(bytes)).min(self.footprint.saturating_sub(memory))
         })
@@ -187,7 +189,7 @@ impl Kv {
     /// evicted.
     #[must_use]
     pub fn evictable_excess(&self) -> Option<u64> {
-        let quota = self.quota?;
+        let quota = self.quota?.for_eviction();
         let excess = quota.excess(&self.space)?;
         (quota.can_evict(&self.space) && !frees_by_expiry(&self.space)).then_some(excess)
     }
@@ -196,7 +198,7 @@ impl Kv {
     #[must_use]
     pub fn is_eviction_behind(&self) -> bool {
         let is_behind = |it: Quota| it.is_far_exceeded(&self.space) && it.can_evict(&self.space);
-        self.quota.is_some_and(is_behind)
+        self.quota.map(Quota::for_eviction).is_some_and(is_behind)
     }
 
     /// How many keys this replica has evicted since it started.
@@ -230,7 +232,8 @@ impl Kv {
         let (mut target, mut takes_all) = (u64::from_le_bytes(*target), true);
         let mut footprint = u64::MAX;
         if self.settings.is_some() {
-            let Some(quota) = self.quota.filter(|it| it.policy != Policy::NoEviction) else {
+            let quota = self.quota.map(Quota::for_eviction);
+            let Some(quota) = quota.filter(|quota| quota.policy != Policy::NoEviction) else {
                 return;
             };
             target = target.max(quota.bytes.saturating_sub(quota.margin()));

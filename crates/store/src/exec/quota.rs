@@ -58,6 +58,8 @@ pub(crate) struct Quota {
     pub(crate) bytes: u64,
     pub(crate) footprint: u64,
     pub(crate) policy: Policy,
+    /// Whether the policy applies only to `bytes`: see [`KEEPS_KEYS`](crate::settings::KEEPS_KEYS).
+    pub(crate) keeps_keys: bool,
     pub(crate) is_disk_full: bool,
 }
 
@@ -73,6 +75,7 @@ impl Quota {
             bytes,
             footprint: u64::MAX,
             policy: Policy::NoEviction,
+            keeps_keys: false,
             is_disk_full: false,
         }
     }
@@ -81,6 +84,16 @@ impl Quota {
     pub(crate) fn footprint_within(limit: u64, is_measured: bool) -> u64 {
         let part = if is_measured { RESERVE.1 } else { RESERVE.0 };
         (limit - limit / part).saturating_sub(EMPTY_REPLICA)
+    }
+
+    /// The limits for which keys are evicted.
+    pub(super) fn for_eviction(self) -> Quota {
+        let footprint = if self.keeps_keys {
+            u64::MAX
+        } else {
+            self.footprint
+        };
+        Quota { footprint, ..self }
     }
 
     /// By how much each limit is exceeded, if it is reached.
@@ -122,18 +135,22 @@ impl Quota {
             return self.is_disk_full;
         }
         let (share, least) = FOOTPRINT_OVERDRAFT;
+        let may_evict = !self.keeps_keys || footprint.is_none();
         bytes >= Some(OVERDRAFT)
             || footprint >= Some((self.footprint / share).max(least))
-            || !(self.can_evict(space) || frees_by_expiry(space))
+            || !(may_evict && self.can_evict(space) || frees_by_expiry(space))
     }
 
     /// How many bytes one value may gain. Eviction could give it all room.
     pub(crate) fn spare(self, space: &Keyspace) -> u64 {
         let most = self.bytes.min(self.footprint);
-        match self.policy.takes_all_keys() {
-            true => most,
-            false => (self.bytes.saturating_sub(space.used_bytes()))
-                .min(self.footprint.saturating_sub(space.footprint())),
+        let unused = self.footprint.saturating_sub(space.footprint());
+        if !self.policy.takes_all_keys() {
+            unused.min(self.bytes.saturating_sub(space.used_bytes()))
+        } else if self.keeps_keys {
+            unused.min(most)
+        } else {
+            most
         }
     }
 

@@ -1,6 +1,7 @@
 //! Memory is bounded before it is allocated: whatever its counts, offsets and ranges, a command takes
 //! little more than what it returns and stores. This is a binary of its own, for its allocator.
 
+mod large_values;
 mod limit;
 
 use std::alloc::{GlobalAlloc, Layout, System};

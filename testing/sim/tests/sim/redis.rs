@@ -27,6 +27,7 @@ use std::rc::Rc;
 
 use electrode_driver::{Interest, Local};
 use electrode_redis_machine::settings::OtherFlags;
+use electrode_redis_machine::settings::machines::Pool;
 use electrode_redis_server::net::memory::Sockets;
 use electrode_redis_server::{Machine, RedisServer, Settings, Workers};
 use electrode_sim::{Failure, Port, Programs, Random, Service, Started, Store, run_service};
@@ -70,7 +71,7 @@ struct Shared {
     /// The digest of each op's result and of the footprint, and the quota after it.
     results: RefCell<BTreeMap<u64, (u64, Option<u64>)>>,
     /// The flag for the memory limit, and the store of each replica's last process.
-    memory_limit: u64,
+    memory_limit: Option<u64>,
     machines: RefCell<BTreeMap<usize, Machine>>,
     /// Whether the state has settings. Until then each replica has its own keyspace events.
     has_settings: Cell<bool>,
@@ -141,7 +142,13 @@ impl Shared {
             ..settings
         };
         let mut random = Random::new(started.entropy);
-        let front = RedisServer::new(settings, machine.clone(), [(); 3].map(|()| random.next()));
+        let mut front =
+            RedisServer::new(settings, machine.clone(), [(); 3].map(|()| random.next()));
+        // A process may start on another machine, and share it, so the automatic limit rises and falls.
+        front.set_pools(vec![Pool {
+            name: random.pick(&["a", "b", "c"]).into(),
+            bytes: random.pick(&[16, 32]) << 30,
+        }]);
         let (sockets, has_level, shared) = (Sockets::default(), Rc::default(), Rc::clone(self));
         (self.fronts.borrow_mut())
             .insert(started.replica, (sockets.clone(), Rc::clone(&has_level)));

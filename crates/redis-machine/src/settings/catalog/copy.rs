@@ -18,7 +18,7 @@ use crate::settings::request::{State, last_given};
 use crate::settings::shared::{
     Download, LIBRARY, OPEN, UNKNOWN_USERS, USER, has_known_users, hash, named,
 };
-use crate::settings::{DEFAULT_EVENTS, EVENTS, RESIZED, SETTINGS, SHARDS, USERS_FILE, users};
+use crate::settings::{EARLIER_EVENTS, EVENTS, RESIZED, SETTINGS, SHARDS, USERS_FILE, users};
 
 /// The first byte of a request for the catalog, and of its reply. No op of the store starts so.
 pub(in crate::settings) const TAG: u8 = 0xfc;
@@ -45,7 +45,7 @@ pub(super) fn fields(store: &Kv) -> BTreeMap<String, Option<&str>> {
     let field = |name: String| {
         let value = store
             .setting(&name)
-            .or((name == EVENTS).then_some(DEFAULT_EVENTS));
+            .or((name == EVENTS).then_some(EARLIER_EVENTS));
         (name, value)
     };
     names.map(field).collect()

@@ -41,7 +41,7 @@ impl Kv {
     /// The op that evicts the next keys. `None`: there is no need, or no key was found this time.
     #[must_use]
     pub fn eviction_op(&self, seed: u64) -> Option<Vec<u8>> {
-        let (quota, excess) = (self.quota?, self.evictable_excess()?);
+        let (quota, excess) = (self.quota?.for_eviction(), self.evictable_excess()?);
         let margin = quota.margin();
         let mut missing = excess + margin;
         let by_bytes = self.used_bytes().checked_sub(quota.bytes) == Some(excess);

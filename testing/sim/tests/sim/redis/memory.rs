@@ -148,7 +148,7 @@ impl Run {
 /// Runs a seed, and returns what has happened how often.
 pub(super) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure> {
     let shared = Rc::new(Shared {
-        memory_limit: LIMIT,
+        memory_limit: Some(LIMIT),
         ..Shared::default()
     });
     let servers = Rc::new(Servers(Rc::clone(&shared)));

@@ -62,7 +62,10 @@ const LOADS: [Load; 5] = [
     Load {
         name: "writers",
         commands: "set a# 1 px 100\r\nsubscribe __keyspace@0__:a#\r\n",
-        trigger: ("set a0 1 px 1\r\n", 1),
+        trigger: (
+            "config set notify-keyspace-events KA\r\nset a0 1 px 1\r\n",
+            1,
+        ),
         result: "expired",
     },
 ];

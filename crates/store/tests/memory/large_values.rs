@@ -1,0 +1,177 @@
+//! Under a memory limit, a command on a value that fills the store is refused before it takes more than its budgets.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use electrode_store::batch::{Commands, Header, Kind, Marks, Unit};
+use electrode_store::watch::{Event, Wanted};
+use electrode_store::{Kv, level, settings};
+use electrode_test_commands::{Workload, all_shapes};
+use electrode_vr::{ClientId, Context, OpNumber, StateMachine as _, UnixTime};
+
+use super::{PEAK, USED, alone, execute, words};
+
+/// A reply and the working memory have 20 MiB each. A vector may have twice the capacity that it uses.
+const ALLOWED: usize = 40 << 20;
+
+/// The number and the length of a value's elements. Either many or long ones exceed that.
+const MANY: (usize, usize) = (900_000, 1);
+const LONG: (usize, usize) = (24_000, 2000);
+
+/// For each key of the shapes: the start of the command that fills it, and the words of an element. `N` is its number, and
+/// `E` is padded to its length.
+const VALUES: [(&str, &str, &str); 6] = [
+    ("l0", "rpush l0", "E"),
+    ("t0", "sadd t0", "E"),
+    ("h0", "hset h0", "N E"),
+    ("z0", "zadd z0", "3471579339700058 E"),
+    ("q0", "xadd q0 *", "f E"),
+    ("s0", "append s0", "E"),
+];
+
+/// Calls that concern a whole value, which the random ones seldom do.
+const WHOLE: &str = "dump K; copy K new; sort K; sort K alpha limit 0 1; sort K by none store new; sort_ro K alpha; lrange K 0 -1; \
+    lpop K 9999999; lpos K 1 count 0; smembers K; sunion K K; sinter K; sdiff K; sintercard 1 K; sunionstore new K; \
+    srandmember K 9999999; spop K 9999999; hgetall K; hrandfield K 9999999; hscan K 0 count 9999999; zrange K 0 -1; \
+    zunion 1 K; zinter 1 K; zdiff 1 K; zintercard 1 K; zunionstore new 1 K; zrandmember K 9999999; zpopmin K 9999999; \
+    geosearch K fromlonlat 0 0 byradius 30000 km asc count 1; xrange K - +; xinfo stream K full count 0; get K; \
+    getrange K 0 -1; lcs K other";
+
+const HEADER: Header = Header {
+    kind: Kind::Batch,
+    marks: Marks::LONG,
+    seed: 1,
+};
+
+fn context(level: u32) -> Context {
+    Context::new(OpNumber(1), ClientId(1), UnixTime(1)).at_level(level)
+}
+
+/// A store with one value, and a limit that leaves 4 MiB of room.
+fn filled(start: &str, element: &str, (count, length): (usize, usize)) -> Kv {
+    let mut kv = Kv::default();
+    let at_once = if start.starts_with("xadd") || start.starts_with("append") {
+        1
+    } else {
+        1000
+    };
+    for first in (0..count).step_by(at_once) {
+        let mut call = words(start);
+        for number in first..first + at_once {
+            let padded = format!("{number:0length$}");
+            call.extend(words(
+                &element
+                    .replace('N', &number.to_string())
+                    .replace('E', &padded),
+            ));
+        }
+        execute(&mut kv, &call);
+    }
+    execute(&mut kv, &words("set other abcdefghijklmnop"));
+    let limit = (kv.footprint() + (20 << 20)) / 4 * 5;
+    let mut stage = kv.stage(&context(level::LATEST), 0, false);
+    for (name, value) in [
+        (settings::QUOTA, "0"),
+        (settings::POLICY, "noeviction"),
+        (settings::SINCE, "1"),
+        (settings::MEMORY_LIMIT, &limit.to_string()),
+    ] {
+        stage.call_internal(&[b"hset", settings::KEY, name.as_bytes(), value.as_bytes()]);
+    }
+    kv.apply(&context(level::LATEST), &stage.into_ops(HEADER, b"")[0]);
+    kv
+}
+
+/// Executes a call in a transaction that then deletes the key `other`. Returns the op's result.
+fn transact(kv: &mut Kv, call: &[String], level: u32) -> Vec<u8> {
+    let mut commands = Commands::default();
+    commands.push(&call.iter().map(String::as_bytes).collect::<Vec<_>>());
+    commands.push(&[b"del", b"other"]);
+    let unit = Unit {
+        atomic: true,
+        commands: commands.list(),
+        ..Unit::default()
+    };
+    kv.want(Wanted {
+        notices: true,
+        ..Wanted::default()
+    });
+    let result = kv.apply(&context(level), &unit.to_op(HEADER.marks, HEADER.seed));
+    let long = kv.take_events().into_iter().find_map(|event| match event {
+        Event::Result { bytes, .. } => Some(bytes),
+        _ => None,
+    });
+    long.unwrap_or(result)
+}
+
+fn is_refusal(result: &[u8]) -> bool {
+    result.len() < 1000 && String::from_utf8_lossy(result).contains("nothing was changed")
+}
+
+/// The complaint if a call takes too much memory, or is refused and has an effect.
+fn complaint(kv: &Kv, call: &[String]) -> Option<String> {
+    let mut copy = kv.clone();
+    let used = USED.load(Relaxed);
+    PEAK.store(used, Relaxed);
+    let result = transact(&mut copy, call, level::LATEST);
+    let taken = PEAK.load(Relaxed).saturating_sub(used);
+    let is_whole =
+        !is_refusal(&result) || copy.value(b"other").is_some() || call.contains(&"other".into());
+    let stored = copy.footprint().saturating_sub(kv.footprint()) as usize;
+    let is_bounded = taken <= ALLOWED + 2 * result.len() + stored;
+    (!is_whole || !is_bounded).then(|| format!("{:.80} took {} MiB", call.join(" "), taken >> 20))
+}
+
+#[test]
+fn no_command_builds_a_large_result_before_it_asks_for_room() {
+    let _alone = alone();
+    let mut complaints = Vec::new();
+    for (key, start, element) in VALUES {
+        let class = format!("${}", &key[..1]);
+        let shapes = all_shapes().filter(|shape| shape.contains(&class) || shape.contains("$k"));
+        let mut workload = Workload::new(0, 0);
+        let mut calls: Vec<_> = shapes.map(|shape| workload.call_of(shape)).collect();
+        for word in calls.iter_mut().flatten() {
+            if word.len() == 2
+                && word.starts_with(['s', 'h', 'l', 't', 'z', 'q'])
+                && word.ends_with(['0', '1', '2'])
+            {
+                key.clone_into(word);
+            }
+        }
+        calls.extend(WHOLE.split("; ").map(|line| words(&line.replace('K', key))));
+        let sizes: &[_] = if matches!(key, "s0" | "q0") {
+            &[LONG]
+        } else {
+            &[LONG, MANY]
+        };
+        for size in sizes {
+            let kv = filled(start, element, *size);
+            let found = calls.iter().filter_map(|call| complaint(&kv, call));
+            complaints.extend(found.map(|text| format!("{size:?}: {text}")));
+        }
+    }
+    assert!(complaints.is_empty(), "{complaints:#?}");
+}
+
+#[test]
+fn dump_is_refused_at_every_level_with_a_budget_and_working_memory_is_bounded_from_level_7_on() {
+    let _alone = alone();
+    let kv = filled("rpush l0", "E", LONG);
+    for level in level::CHAINS..=level::LATEST {
+        let used = USED.load(Relaxed);
+        PEAK.store(used, Relaxed);
+        assert!(is_refusal(&transact(
+            &mut kv.clone(),
+            &words("dump l0"),
+            level
+        )));
+        assert!(PEAK.load(Relaxed) < used + (1 << 20), "level {level}");
+    }
+    let kv = filled("sadd t0", "E", (400_000, 1));
+    let is_refused = |line, level| is_refusal(&transact(&mut kv.clone(), &words(line), level));
+    assert!(!is_refused("sunion t0", level::MEASURED));
+    assert!(is_refused("sunion t0", level::SAFE_DEFAULTS));
+    assert!(!is_refused("smembers t0", level::SAFE_DEFAULTS));
+    assert!(!is_refused("sintercard 1 t0", level::SAFE_DEFAULTS));
+    assert!(!is_refused("zintercard 1 t0", level::SAFE_DEFAULTS));
+}
