@@ -1,4 +1,4 @@
-//! Runs what `packaging/` ships as its consumers do. The tests are in `packaging/tests`.
+//! Runs what `packaging/` ships, and the units of the NixOS modules, as their consumers do. The tests are in `packaging/tests`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -50,6 +50,7 @@ mod tests {
     const COMPOSE: &[&str] = &[YAML];
     const KUBERNETES: &[&str] = &[YAML, "kubectl", "openssl"];
     const DEBIAN: &[&str] = &["/usr/bin/python3", "dpkg-deb", "/usr/lib/systemd/systemd"];
+    const NIXOS: &[&str] = &["/usr/bin/python3", "openssl", "/usr/lib/systemd/systemd"];
 
     /// The binary of this build, if the test can run.
     fn binary(tools: &[&str]) -> Option<PathBuf> {
@@ -89,6 +90,13 @@ mod tests {
                 run("test_debian.py", &[binary, package]).unwrap();
             }
         }
+
+        #[test]
+        fn the_nixos_module_and_the_images_lose_nothing_and_admit_no_stranger() {
+            if let Some(binary) = binary(NIXOS) {
+                run("test_nixos.py", &[binary]).unwrap();
+            }
+        }
     }
 
     /// One test, since each part needs the same build of the earlier release.
@@ -98,6 +106,7 @@ mod tests {
             return;
         };
         let earlier_binary = chaos::release(LAST_OPEN).unwrap();
+        run("test_nixos.py", &[binary.clone(), earlier_binary.clone()]).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let earlier_tree = folder.join("source");
