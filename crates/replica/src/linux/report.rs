@@ -48,7 +48,8 @@ impl Linux {
         if *answered > PER_SECOND {
             return Err(Refusal::TooOften);
         }
-        let report = if sees_all {
+        // The commands on an earlier release's machine can't show their key, and its replica hides nothing anyway.
+        let report = if sees_all || driver.core().has_earlier_member() {
             self.report(driver, Purpose::Status)
         } else {
             self.report(driver, Purpose::Monitoring).public_part()

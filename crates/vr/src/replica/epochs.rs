@@ -311,6 +311,13 @@ impl Replica<'_> {
         self.others().filter(is_missing).collect()
     }
 
+    /// Whether another member has reported a release before this one.
+    #[must_use]
+    pub fn has_earlier_member(&self) -> bool {
+        let knows = |other: ReplicaId| self.peers[other.index()].knows(Feature::ReadProbes);
+        self.others().any(|other| knows(other) == Some(false))
+    }
+
     /// Whether the group uses operations that this release doesn't know. Then this replica ends.
     pub(super) fn is_outdated(&mut self) -> bool {
         let (level, own) = (self.epoch().level(), self.machine.level());
