@@ -2,7 +2,7 @@
 name: electrode
 
 # The result of `nix build .#oci-image`.
-x-image: &image electrode:0.6.0
+x-image: &image electrode:0.7.0
 
 x-replica: &replica
   image: *image

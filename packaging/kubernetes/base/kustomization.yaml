@@ -14,4 +14,4 @@ configMapGenerator:
 images:
   # The result of `nix build .#oci-image`. Add `newName` for your registry.
   - name: electrode
-    newTag: 0.6.0
+    newTag: 0.7.0
