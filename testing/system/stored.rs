@@ -1,5 +1,7 @@
 //! State directories and backups of earlier builds (`fixtures`) open whole.
 
+mod releases;
+
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
 //! At the released levels, ops give the results, digests, footprints and snapshots that they gave in 0.4.0.
 
+mod other_levels;
 mod script;
 
 use electrode_store::Defragmentation;
@@ -15,6 +16,10 @@ const RECORDED: [u64; 4] = [
 ];
 
 fn check(level: u32) {
+    check_against(level, RECORDED[level as usize - 1]);
+}
+
+fn check_against(level: u32, recorded: u64) {
     let mut pass = Defragmentation::default();
     let sums = (0..SEEDS).map(|seed| {
         let calls = calls(seed + SEEDS * u64::from(level));
@@ -22,11 +27,7 @@ fn check(level: u32) {
             .pop()
             .unwrap()
     });
-    assert_eq!(
-        sums.fold(0, u64::wrapping_add),
-        RECORDED[level as usize - 1],
-        "level {level}"
-    );
+    assert_eq!(sums.fold(0, u64::wrapping_add), recorded, "level {level}");
     assert!(pass.moved_bytes() > 0);
 }
 
