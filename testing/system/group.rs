@@ -1,7 +1,7 @@
 //! Real groups under faults: the shipped binary, a network namespace per replica, and the programs
 //! in the kernel.
 //!
-//! Every test needs root. The rules (R1 to R17) are those of `docs/internals/fast-path.md`.
+//! Every test needs root. The rules (R1 to R18) are those of `docs/internals/fast-path.md`.
 
 mod absent_names;
 mod backup;
@@ -9,6 +9,7 @@ mod bad_links;
 mod clocks;
 mod counter;
 mod encryption;
+mod firewall;
 mod harness;
 mod hooks;
 mod in_parts;

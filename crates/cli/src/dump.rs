@@ -26,7 +26,7 @@ use crate::output::print;
     error_code(1, "the output can't be written")
 )]
 pub(crate) struct Dump {
-    /// dispatch, prepare, slice, prepare_ok (or prepare-ok), alive, broadcast, order, confirm, lookup, or all
+    /// dispatch, prepare, slice, prepare_ok (or prepare-ok), alive, broadcast, delivered, order, confirm, lookup, or all
     #[argh(option)]
     program: Chosen,
 

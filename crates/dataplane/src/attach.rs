@@ -3,6 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
 use std::thread;
 use std::time::Duration;
 
@@ -257,6 +258,17 @@ impl Loaded {
         Ok(())
     }
 
+    /// Attaches `delivered`, if it is loaded, until the socket is closed.
+    pub(crate) fn attach_delivered(&self, socket: BorrowedFd<'_>) -> Result<(), AttachError> {
+        let loaded = self.ebpf.program("delivered").filter(|_| self.dispatches());
+        let Some(Program::SocketFilter(program)) = loaded else {
+            return Ok(());
+        };
+        program
+            .attach(socket)
+            .map_err(|error| refused("delivered", &error))
+    }
+
     fn dispatches(&self) -> bool {
         self.programs.prepare || self.programs.prepare_ok
     }
@@ -421,6 +433,7 @@ pub(crate) fn load(name: &'static str, program: &mut Program) -> Result<(), Atta
     let loaded = uninterrupted::load(|| match program {
         Program::Xdp(program) => program.load(),
         Program::SchedClassifier(program) => program.load(),
+        Program::SocketFilter(program) => program.load(),
         _ => Err(ProgramError::UnexpectedProgramType),
     });
     loaded.map_err(|error| refused(name, &error))?;

@@ -281,6 +281,14 @@ impl Dataplane {
         Ok(())
     }
 
+    /// Attaches `delivered` to the replica's socket. Without it an open path ends unless user space renews it.
+    ///
+    /// # Errors
+    /// The kernel refuses the socket filter.
+    pub fn watch_socket(&self, socket: BorrowedFd<'_>) -> Result<(), AttachError> {
+        self.loaded.attach_delivered(socket)
+    }
+
     /// Attaches `broadcast` again, since other software may have removed it.
     ///
     /// # Errors
@@ -489,25 +497,16 @@ impl Dataplane {
     }
 
     /// The backup to send one packet with `FLAG_BROADCAST` to. The kernel copies it to every backup
-    /// whose neighbour is known; the backups appended to `plain` need a packet of their own. None:
-    /// send one to each backup.
+    /// whose neighbour is known and whose path is open; the backups appended to `plain` need a packet of
+    /// their own. None: send one to each backup.
     #[inline]
     pub fn carrier(&mut self, plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
         if !self.broadcast || self.ipsec.is_some() {
             return None;
         }
-        let mut carrier = None;
-        let before = plain.len();
-        for id in self.members.others() {
-            match self.macs[id.index()] {
-                Some(_) => carrier = carrier.or(Some(id)),
-                None => plain.push(id),
-            }
-        }
-        if carrier.is_none() {
-            plain.truncate(before);
-        }
-        carrier
+        let has_next_hop = |backup: ReplicaId| self.macs[backup.index()].is_some();
+        self.host
+            .carrier(self.members.others(), has_next_hop, plain)
     }
 
     /// All counters.

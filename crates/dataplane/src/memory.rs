@@ -292,6 +292,7 @@ impl Maps {
             Word::Wake => self.shared.word(SHARED_WAKE),
             Word::Turn => self.shared.word(SHARED_TURN),
             Word::Delegation => self.shared.word(SHARED_DELEGATION),
+            Word::Path(_) => self.shared.word(word.place().1),
             Word::Delegated(offset) => self.delegated().word(offset),
             Word::Slot(index) => self.slots.word(8 * index),
             Word::HeardAt(index) => self

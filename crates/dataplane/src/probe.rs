@@ -8,7 +8,7 @@
 mod foreign;
 mod interface;
 
-use aya::programs::{ProgramError, SchedClassifier, Xdp};
+use aya::programs::{ProgramError, SchedClassifier, SocketFilter, Xdp};
 use aya::{Ebpf, EbpfError};
 use bpf_asm::asm::Assembler;
 use bpf_asm::insn::Reg;
@@ -88,6 +88,8 @@ const SKB_LOAD_BYTES: u32 = 26;
 const SKB_CHANGE_TAIL: u32 = 38;
 const SKB_PULL_DATA: u32 = 39;
 const KTIME_GET_BOOT_NS: u32 = 125;
+const KTIME_GET_COARSE_NS: u32 = 160;
+const SKB_LOAD_BYTES_RELATIVE: u32 = 68;
 const XDP_ADJUST_HEAD: u32 = 44;
 const XDP_ADJUST_TAIL: u32 = 65;
 const RINGBUF_OUTPUT: u32 = 130;
@@ -178,6 +180,21 @@ const PROBES: &[Probe] = &[
     xdp_probe("ktime_get_boot_ns", "order, lookup", None, |a| {
         a.call(KTIME_GET_BOOT_NS);
     }),
+    xdp_probe("ktime_get_coarse_ns", "dispatch, delivered", None, |a| {
+        a.call(KTIME_GET_COARSE_NS);
+    }),
+    Probe {
+        name: "socket filter that reads the IP header",
+        needed_by: "delivered",
+        kind: ProgramKind::SocketFilter,
+        map: None,
+        code: |a| {
+            a.st_dw(Reg::R10, -8, 0).mov64_imm(Reg::R2, 0);
+            a.mov64(Reg::R3, Reg::R10).add64_imm(Reg::R3, -8);
+            a.mov64_imm(Reg::R4, 8).mov64_imm(Reg::R5, 1);
+            a.call(SKB_LOAD_BYTES_RELATIVE);
+        },
+    },
     Probe {
         needed_by: "order",
         ..tc_probe("helpers that rewrite and redirect a packet", rewrite)
@@ -329,6 +346,9 @@ fn load(kind: ProgramKind, maps: Vec<MapDef>, code: fn(&mut Assembler)) -> Resul
     match kind {
         ProgramKind::Classifier => {
             <&mut SchedClassifier>::try_from(program).and_then(|p| uninterrupted::load(|| p.load()))
+        }
+        ProgramKind::SocketFilter => {
+            <&mut SocketFilter>::try_from(program).and_then(|p| uninterrupted::load(|| p.load()))
         }
         _ => <&mut Xdp>::try_from(program).and_then(|p| uninterrupted::load(|| p.load())),
     }

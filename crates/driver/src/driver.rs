@@ -18,6 +18,7 @@ mod health;
 mod intake;
 mod local_client;
 mod model;
+mod paths;
 mod rest;
 #[cfg(test)]
 mod tests;
@@ -174,6 +175,8 @@ pub struct Driver<'m> {
     copies: copies::Copies,
     /// Whether the answers of a backup's kernel arrive.
     answers: answers::Answers,
+    /// The replicas that the network stack reaches.
+    paths: paths::Paths,
     delegation: delegation::Delegating,
     local: local_client::Exchange,
     counts: Counts,
@@ -254,6 +257,7 @@ impl<'m> Driver<'m> {
             skipped_sleep: false,
             copies: copies::Copies::default(),
             answers,
+            paths: paths::Paths::new(entropy),
             delegation: delegation::Delegating::default(),
             counts: Counts::default(),
         };
@@ -292,6 +296,7 @@ impl<'m> Driver<'m> {
                 self.take_waiting_chunks(system)?;
             }
             self.take_datagrams(system, received)?;
+            self.probe_paths(system);
             self.look_at_addresses(system);
             if self.disk_rang && self.gate.is_none() {
                 self.disk_rang = false;

@@ -213,6 +213,14 @@ pub trait Kernel: Fallible {
     fn may_answer(&mut self, _client: SocketAddr) -> bool {
         true
     }
+    /// Whether a firewall may filter the socket's datagrams. Only a test's system has none.
+    fn may_have_firewall(&self) -> bool {
+        true
+    }
+    /// How many datagrams the network stack ever refused to send, as it does for an output rule.
+    fn refused_sends(&mut self) -> u64 {
+        0
+    }
     /// How many requests of clients the programs ever answered; `None` on a system that doesn't count
     /// them.
     fn answered(&mut self) -> Option<u64> {

@@ -12,10 +12,12 @@
 //!  48  delegation  see [`delegation`]            backup
 //!  56  mac    the interface's
 //!  64  blocks[2]  used in turn
+//! 1024  paths[PEERS]  until when each is open
 //! ```
 //! The tail is written by both sides, by atomics. Blocks, wake, turn, mac and targets are written by
 //! user space alone. Slots are opened by user space and marked by `prepare_ok`, which alone writes
-//! `heard`. The owner is written by user space, and by the kernel when that thread dies.
+//! `heard`. The owner is written by user space, and by the kernel when that thread dies. Paths are opened
+//! and closed by user space, and `delivered` keeps an open one open.
 
 pub mod delegation;
 
@@ -73,6 +75,12 @@ pub const WAKE_ON_STORE: u64 = 2;
 
 /// [`Shared::owner`]: the thread is dead (`FUTEX_OWNER_DIED`).
 pub const OWNER_DIED: u64 = 1 << 30;
+
+/// [`Shared::paths`]: the programs leave this replica's packets to the network stack. It is a time long past.
+pub const PATH_CLOSED: u64 = 1;
+/// The time for which one datagram through the network stack keeps a path open, in nanoseconds. A
+/// firewall rule has to take effect within a second (R18).
+pub const PATH_OPEN_NS: u64 = 700_000_000;
 
 /// A replica's address as the programs compare it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, IntoBytes, Immutable, Data)]
@@ -186,6 +194,9 @@ pub struct Shared {
     pub mac: u64,
     /// The control blocks; generation mod 2 chooses.
     pub blocks: [Block; 2],
+    /// For each replica, the time until which the programs take its messages (ktime, nanoseconds), or
+    /// [`PATH_CLOSED`]. 0, in fresh memory, is no limit.
+    pub paths: [u64; PEERS],
 }
 
 /// The destination of a copy of a Prepare.
@@ -263,7 +274,7 @@ const _: () = assert!(SLOTS.is_power_of_two());
 const _: () = {
     assert!(size_of::<Peer>() == 24);
     assert!(size_of::<Block>() == 480);
-    assert!(size_of::<Shared>() == 1024);
+    assert!(size_of::<Shared>() == 1152);
     assert!(size_of::<Target>() == 32);
     assert!(size_of::<Heard>() == 24);
     assert!(size_of::<RecordHeader>() == 16);

@@ -35,6 +35,11 @@ counters! {
     "dispatch" dispatch_prepare_ok: "prepare_ok",
     /// Handed to `alive`.
     "dispatch" dispatch_alive: "alive",
+    /// Passed: a firewall may have closed the path to its sender.
+    "dispatch" dispatch_closed: "passed_closed_path",
+
+    /// A replica's datagram reached the socket, and kept its path open.
+    "delivered" delivered_renewed: "renewed",
 
     /// New: stored in the ring.
     "prepare" prepare_stored: "stored",
@@ -147,6 +152,8 @@ counters! {
     "broadcast" broadcast_clone_failed: "clone_failed",
     /// Backups without a known neighbour: user space sends them a packet each.
     "broadcast" broadcast_unresolved: "unresolved",
+    /// Backups to which a firewall may have closed the path: user space sends them a packet each.
+    "broadcast" broadcast_closed: "closed_path",
     /// A broadcast that is segmented or not writable: only the original left.
     "broadcast" broadcast_unfit: "unfit",
 

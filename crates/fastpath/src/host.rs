@@ -8,6 +8,7 @@
 //! (docs/internals/fast-path.md).
 
 mod delegation;
+mod paths;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{Ordering, fence};
@@ -45,6 +46,8 @@ pub enum Word {
     Delegation,
     /// The word at this offset in [`crate::abi::delegation::Delegated`].
     Delegated(usize),
+    /// [`crate::abi::Shared::paths`] of this replica.
+    Path(usize),
 }
 
 impl Word {
@@ -59,6 +62,7 @@ impl Word {
             Word::Wake => ("shared", offset_of!(Shared, wake)),
             Word::Turn => ("shared", offset_of!(Shared, turn)),
             Word::Delegation => ("shared", offset_of!(Shared, delegation)),
+            Word::Path(index) => ("shared", offset_of!(Shared, paths) + 8 * index),
             Word::Slot(index) => ("slots", 8 * index),
             Word::HeardAt(index) => ("heard", index * HEARD + offset_of!(Heard, at)),
             Word::HeardOp(index) => ("heard", index * HEARD + offset_of!(Heard, op)),
@@ -156,6 +160,8 @@ pub struct Host<M> {
     receipts: bool,
     /// The backups with read leases, as a bit for each index.
     holders: u16,
+    /// The replicas whose paths are closed, as a bit for each index.
+    closed_paths: u16,
     /// The undecided Prepares, by op.
     open: VecDeque<OpenSlot>,
     /// Per replica, the time and op that were last reported from `heard`.
@@ -180,6 +186,7 @@ impl<M: Memory> Host<M> {
             answers: true,
             receipts: false,
             holders: 0,
+            closed_paths: 0,
             open: VecDeque::new(),
             reported: [(0, 0); PEERS],
             requests: Requests::NONE,

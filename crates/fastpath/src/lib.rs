@@ -1,6 +1,6 @@
 //! Electrode's fast path: the eBPF programs, the maps that they share with user space, and user
 //! space's half of the protocol between them ([`host`]). The rules that they keep are in
-//! docs/internals/fast-path.md (R1 to R17).
+//! docs/internals/fast-path.md (R1 to R18).
 
 #![forbid(unsafe_code)]
 

@@ -2,14 +2,15 @@
 //!
 //! `dispatch` is attached to XDP or to TC ingress. It continues in `prepare`, `slice`, `prepare_ok`, `alive`, `confirm`
 //! or `lookup` through a jump table, so that each can be left out. `broadcast` is attached to TC egress,
-//! and `order` to TC ingress. Their behaviour is specified in docs/internals/fast-path.md, in the same
-//! order of steps as here.
+//! `order` to TC ingress, and `delivered` to the replica's socket. Their behaviour is specified in
+//! docs/internals/fast-path.md, in the same order of steps as here.
 
 mod alive;
 mod answer;
 mod broadcast;
 mod checksum;
 mod confirm;
+mod delivered;
 mod dispatch;
 mod frames;
 mod header;
@@ -30,6 +31,8 @@ use bpf_asm::insn::{AluOp, Insn, Reg, Source};
 use bpf_asm::object::{Object, ObjectError};
 use bpf_asm::program::{Program, ProgramKind};
 use bpf_asm::target::Target;
+
+pub use delivered::KEEP;
 
 /// The parts of the fast path that may be left out. Programs of one part are loaded together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -173,7 +176,7 @@ fn target() -> Target {
 }
 
 /// The table of programs.
-const TABLE: [Listed; 9] = [
+const TABLE: [Listed; 10] = [
     Listed {
         name: "dispatch",
         build: [dispatch::dispatch::<Xdp>, dispatch::dispatch::<Tc>],
@@ -208,6 +211,12 @@ const TABLE: [Listed; 9] = [
         name: "broadcast",
         build: [broadcast::broadcast; 2],
         wanted: |of, _| of.broadcast,
+        jump: None,
+    },
+    Listed {
+        name: "delivered",
+        build: [delivered::delivered; 2],
+        wanted: |of, _| of.prepare || of.prepare_ok,
         jump: None,
     },
     Listed {
@@ -269,6 +278,21 @@ pub fn build_for(name: &str, hook: IngressHook) -> Option<Result<Program, BuildE
     Some(listed.build_for(hook))
 }
 
+/// The same for bpf-asm's interpreter and rbpf, which have no socket filters. `delivered` runs there as a TC program,
+/// which has the same context and helpers, on a frame without VLAN tags.
+///
+/// # Errors
+/// See [`ProgramsError`].
+pub fn build_interpreted(name: &str, hook: IngressHook) -> Option<Result<Program, BuildError>> {
+    let built = build_for(name, hook)?;
+    Some(built.map(|mut program| {
+        if program.kind == ProgramKind::SocketFilter {
+            program.kind = ProgramKind::Classifier;
+        }
+        program
+    }))
+}
+
 /// An object of these programs, with their Rust source lines for listings and verifier logs.
 ///
 /// # Errors
@@ -301,7 +325,7 @@ pub fn object_for(
     requests: Requests,
     hook: IngressHook,
 ) -> Result<Vec<u8>, ProgramsError> {
-    // The first six are always built, since the loader expects their maps.
+    // The first seven are always built, since the loader expects their maps.
     let needed = requests.beside(programs).listed(Programs::ALL);
     let built = needed.map(|listed| listed.build_for(hook));
     object_of(built.collect::<Result<_, _>>()?)
@@ -366,8 +390,8 @@ pub const SOURCES: &[(&str, &str)] = {
         };
     }
     files!(
-        "" "/alive" "/answer" "/broadcast" "/checksum" "/confirm" "/dispatch" "/frames" "/header" "/helpers"
-        "/ingress" "/lookup" "/maps" "/order" "/peer" "/prepare" "/prepare_ok" "/request" "/siphash" "/slice"
+        "" "/alive" "/answer" "/broadcast" "/checksum" "/confirm" "/delivered" "/dispatch" "/frames" "/header"
+        "/helpers" "/ingress" "/lookup" "/maps" "/order" "/peer" "/prepare" "/prepare_ok" "/request" "/siphash" "/slice"
     )
 };
 

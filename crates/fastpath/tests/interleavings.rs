@@ -11,7 +11,7 @@ use bpf_asm::interpreter::{Machine, Progress, XdpInput};
 use bpf_asm::program::Program;
 use electrode_fastpath::abi::{Block, PEERS, Peer, Shared};
 use electrode_fastpath::host::{Host, Identity, Memory, Word};
-use electrode_fastpath::programs::{Jump, NAMES, build};
+use electrode_fastpath::programs::{IngressHook, Jump, NAMES, build_interpreted};
 use electrode_vr::{
     ClientId, Entry, GroupId, Members, Message, OpNumber, Prepare, ReplicaId, RequestNumber,
     UnixTime, View,
@@ -104,8 +104,13 @@ fn peer(replica: u8) -> Peer {
 /// Replica 1 of 3, armed as a backup with an empty log.
 fn backup() -> (Harness, Host<Maps>) {
     static BUILT: OnceLock<[Program; NAMES.len()]> = OnceLock::new();
-    let built =
-        BUILT.get_or_init(|| NAMES.map(|name| build(name).expect("a program").expect("it builds")));
+    let built = BUILT.get_or_init(|| {
+        NAMES.map(|name| {
+            build_interpreted(name, IngressHook::Xdp)
+                .expect("a program")
+                .expect("it builds")
+        })
+    });
     let harness = Harness::on(Machine::with_cpus(2), built.clone()).expect("they load");
     harness
         .jump("programs", Jump::Prepare as u32, "prepare")

@@ -154,7 +154,7 @@ impl FastPath {
     }
 
     /// Takes the result of the load, on the thread that runs the event loop.
-    pub(crate) fn finish_loading(&mut self) -> Result<(), RunError> {
+    pub(crate) fn finish_loading(&mut self, socket: BorrowedFd<'_>) -> Result<(), RunError> {
         let Phase::Loading(loading) = &self.phase else {
             return Ok(());
         };
@@ -163,6 +163,9 @@ impl FastPath {
             Some(Err(error)) => return self.fail(error),
             Some(Ok(attached)) => attached,
         };
+        if let Err(error) = dataplane.watch_socket(socket) {
+            return self.fail(error.into());
+        }
         if let Err(error) = dataplane.take_turns_here() {
             tracing::warn!(%error, "a dying process may be mistaken for one that is short of CPU, for a while");
         }

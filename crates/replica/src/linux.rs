@@ -396,6 +396,10 @@ impl Kernel for Linux {
         dataplane.is_some_and(|dataplane| dataplane.may_answer(client))
     }
 
+    fn refused_sends(&mut self) -> u64 {
+        self.outgoing.socket.counts.send_failed
+    }
+
     fn answered(&mut self) -> Option<u64> {
         counted(|| self.fast_path.answered())
     }

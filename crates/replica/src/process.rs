@@ -563,7 +563,8 @@ impl<'m> Process<'m> {
 
     fn turn(&mut self, ready: Ready) -> Result<(), RunError> {
         if ready.has(Source::Loaded) {
-            self.linux.fast_path.finish_loading()?;
+            let socket = self.linux.outgoing.socket.as_fd();
+            self.linux.fast_path.finish_loading(socket)?;
             self.watch_fast_path()?;
         }
         // Before anything is sent: a new IPsec policy or route may forbid the kernel's copies.

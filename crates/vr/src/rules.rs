@@ -210,6 +210,8 @@ rules! {
     GateKept,
     /// The primary checks whether its kernel makes the copies that it should.
     BypassNoticed,
+    /// The programs stop acting for a replica that answers no probe through the network stack.
+    SilentPathClosed,
     /// A new primary calls the clients that it sent away.
     ClientsCalledBack,
     /// Nothing is ordered after a change of the members before the next epoch has begun.

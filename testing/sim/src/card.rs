@@ -17,6 +17,7 @@ use electrode_fastpath::host::{Memory, Word};
 use electrode_wire::header::MAGIC;
 use electrode_wire::{Kind, peek};
 
+use crate::firewall::{Chain, DropRule};
 use crate::frame::parse;
 use crate::nic::{Engine, Stop, Verdict};
 use crate::random::Random;
@@ -112,6 +113,9 @@ struct State {
     bypassed: bool,
     /// Whether frames that programs send vanish, as on a veth whose other end isn't ready for them.
     mute: bool,
+    firewall: Option<DropRule>,
+    /// Frames of user space that the firewall has dropped.
+    refused_sends: u64,
     /// A record was submitted with a wake-up since the world looked last.
     woken: bool,
     now: u64,
@@ -144,6 +148,8 @@ impl Card {
             attached: true,
             bypassed: false,
             mute: false,
+            firewall: None,
+            refused_sends: 0,
             woken: false,
             now: 0,
         })))
@@ -177,6 +183,17 @@ impl Card {
         self.0.borrow_mut().mute = true;
     }
 
+    /// Replaces the firewall's rule.
+    pub(crate) fn set_firewall(&self, rule: Option<(Chain, SocketAddr)>) {
+        let mut state = self.0.borrow_mut();
+        let since = state.now;
+        state.firewall = rule.map(|(chain, peer)| DropRule { chain, peer, since });
+    }
+
+    pub(crate) fn refused_sends(&self) -> u64 {
+        self.0.borrow().refused_sends
+    }
+
     /// The machine's clock, in nanoseconds.
     pub(crate) fn set_time(&self, now: u64) {
         let mut state = self.0.borrow_mut();
@@ -193,7 +210,8 @@ impl Card {
             return state.pass(&frame);
         }
         let cpu = state.random.index(CPUS);
-        if !intact && !state.busy.contains(&true) {
+        let is_refused = !intact || state.forbids(Chain::Input, &frame);
+        if is_refused && !state.busy.contains(&true) {
             return state.run_refused(cpu, &frame);
         }
         if state.waiting[cpu].len() < QUEUE {
@@ -231,7 +249,10 @@ impl Card {
 
     /// Frames that programs sent.
     pub(crate) fn take_sent(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.0.borrow_mut().sent)
+        let mut state = self.0.borrow_mut();
+        let sent = std::mem::take(&mut state.sent);
+        state.check_output(&sent);
+        sent
     }
 
     pub(crate) fn take_events(&self) -> Vec<Event> {
@@ -260,7 +281,14 @@ impl Card {
 
     /// A frame leaves user space. Returns the frames that the egress program makes of it.
     pub(crate) fn egress(&self, frame: Vec<u8>) -> Vec<Vec<u8>> {
-        self.0.borrow_mut().egress(frame)
+        let mut state = self.0.borrow_mut();
+        if state.drops(Chain::Output, &frame) {
+            state.refused_sends += 1;
+            return Vec::new();
+        }
+        let frames = state.egress(frame);
+        state.check_output(&frames);
+        frames
     }
 
     /// The next record of the ring that is submitted, in order.
@@ -307,6 +335,24 @@ impl Card {
 }
 
 impl State {
+    /// Whether the network stack drops this frame.
+    fn drops(&self, chain: Chain, frame: &[u8]) -> bool {
+        self.firewall.is_some_and(|rule| rule.matches(chain, frame))
+    }
+
+    /// Whether the programs have to leave this frame to the network stack by now.
+    fn forbids(&self, chain: Chain, frame: &[u8]) -> bool {
+        self.firewall
+            .is_some_and(|rule| rule.binds_programs(chain, frame, self.now))
+    }
+
+    fn check_output(&mut self, frames: &[Vec<u8>]) {
+        if frames.iter().any(|sent| self.forbids(Chain::Output, sent)) {
+            let what = "a program sends a frame that the firewall forbids (R18)".to_owned();
+            self.events.push(Event::Tainted { what });
+        }
+    }
+
     fn egress(&mut self, frame: Vec<u8>) -> Vec<Vec<u8>> {
         if self.bypassed {
             return vec![frame];
@@ -576,7 +622,11 @@ impl State {
     fn pass(&mut self, frame: &[u8]) {
         if let Ok(datagram) = parse(frame)
             && datagram.destination == self.own
+            && !self.drops(Chain::Input, frame)
         {
+            if let Some(Err(what)) = self.engine.as_mut().map(|engine| engine.filter(frame)) {
+                self.events.push(Event::Fault { what });
+            }
             self.deliver(datagram.payload.to_vec(), datagram.source);
         }
     }

@@ -17,6 +17,7 @@ mod coordination;
 mod deferred;
 mod disk;
 mod exhaustive;
+mod firewall;
 mod flood;
 mod frame;
 mod guest;
@@ -49,10 +50,10 @@ pub use run::{Failure, Report, Traced, caught, run, run_traced};
 #[doc(hidden)]
 pub use run::{
     Narrow, Stepped, run_absent_voters, run_cut_off_holder, run_cut_off_pair, run_failed_holder,
-    run_founders, run_hung_disks, run_loss_window, run_narrow_links, run_old_copy, run_power_cuts,
-    run_random_loss, run_recovery_under_load, run_slow_disks, run_slow_encoding, run_slow_install,
-    run_spoiled_copy, run_stalled_streams, run_stopped_primary, run_vanishing_files,
-    run_wrong_addresses,
+    run_firewall, run_founders, run_hung_disks, run_loss_window, run_narrow_links, run_old_copy,
+    run_power_cuts, run_random_loss, run_recovery_under_load, run_slow_disks, run_slow_encoding,
+    run_slow_install, run_spoiled_copy, run_stalled_streams, run_stopped_primary,
+    run_vanishing_files, run_wrong_addresses,
 };
 #[doc(hidden)]
 pub use service::{ADAPTIVE_SEEDS, Port, Service, Started, Store, run_service};

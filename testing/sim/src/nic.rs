@@ -18,7 +18,9 @@ use electrode_fastpath::abi::{
 };
 use electrode_fastpath::counters::Counters;
 use electrode_fastpath::host::Word;
-use electrode_fastpath::programs::{IngressHook, NAMES, Programs as Wanted, Requests, build_for};
+use electrode_fastpath::programs::{
+    IngressHook, KEEP, NAMES, Programs as Wanted, Requests, build_interpreted,
+};
 use zerocopy::IntoBytes;
 
 use crate::card::CPUS;
@@ -58,7 +60,7 @@ impl Programs {
     /// See [`ProgramsError`].
     pub fn new() -> Result<Programs, ProgramsError> {
         let one = |(hook, name)| {
-            let built = build_for(name, hook).ok_or(ProgramsError::Missing(name))?;
+            let built = build_interpreted(name, hook).ok_or(ProgramsError::Missing(name))?;
             Ok((
                 hook,
                 name,
@@ -142,6 +144,7 @@ impl Programs {
             dispatch,
             hook,
             broadcast,
+            delivered: id("delivered"),
             order: requests.writes.then(|| id("order")),
             lost_copies: lost.map(|(_, to)| Layout::mac(Host::Replica(to))),
             kind: plan.engine,
@@ -241,6 +244,7 @@ pub(crate) struct Engine {
     dispatch: ProgramId,
     hook: IngressHook,
     broadcast: Option<ProgramId>,
+    delivered: ProgramId,
     order: Option<ProgramId>,
     /// Copies to this address are lost on their way.
     lost_copies: Option<[u8; 6]>,
@@ -390,6 +394,30 @@ impl Engine {
         }
         frames.push(original);
         Ok(frames)
+    }
+
+    /// Runs the socket's filter on a frame that has passed the network stack.
+    pub(crate) fn filter(&mut self, frame: &[u8]) -> Result<(), String> {
+        let mut packet = frame.to_vec();
+        // The stack has taken a VLAN tag out by then.
+        if packet[12..14] == [0x81, 0] {
+            packet.drain(12..16);
+        }
+        let kept = match self.kind {
+            #[cfg(feature = "cli")]
+            Kind::Rbpf => rbpf::run(&self.machine, self.delivered, skb(packet))
+                .map(|run| run.verdict)
+                .map_err(|error| error.to_string())?,
+            _ => {
+                let cpu = u32::try_from(CPUS).expect("few CPUs");
+                let mut run = self.machine.start_on(cpu, self.delivered, skb(packet));
+                run.run().map_err(|fault| fault.to_string())? as u32
+            }
+        };
+        if kept != KEEP {
+            return Err(format!("delivered cuts a datagram to {kept} bytes"));
+        }
+        Ok(())
     }
 
     fn word(&self, word: Word) -> (&Map, usize) {

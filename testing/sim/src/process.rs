@@ -101,8 +101,8 @@ pub(crate) struct Equipment {
     pub(crate) bypassed: bool,
     /// Whether user space answers, since its kernel's answers don't arrive.
     pub(crate) answers_lost: bool,
-    /// The backup that gets what the card copies for the others.
-    carrier: Option<ReplicaId>,
+    /// The replicas that get what goes to all.
+    others: Vec<ReplicaId>,
     /// The batch that was received last.
     received: Vec<(Vec<u8>, SocketAddr)>,
     outbox: Outbox,
@@ -235,7 +235,7 @@ impl Process {
             terms: Some(plan.terms(index)),
         };
         card.reach(door.addresses());
-        let carrier = door.others().first().copied();
+        let others = door.others().to_vec();
         let started = plan.service.clone().map(|service| {
             service.start(Started {
                 replica: index,
@@ -276,7 +276,7 @@ impl Process {
                 broadcasts: programs.broadcast,
                 bypassed: false,
                 answers_lost: false,
-                carrier,
+                others,
                 received: Vec::new(),
                 victim: (plan.layout.address(Host::Client(plan.clients + 1)), 0, 0),
                 outbox: Outbox::default(),

@@ -7,6 +7,7 @@ mod disasters;
 mod disks;
 mod divergence;
 mod failover;
+mod firewall;
 mod founders;
 mod hand_over;
 mod holders;
@@ -44,6 +45,7 @@ use crate::tcp::TcpFaults;
 use crate::trace::{Kind, diagram};
 use crate::world::World;
 pub use absent_voters::run_absent_voters;
+pub use firewall::run_firewall;
 pub use founders::run_founders;
 pub use holders::{run_cut_off_holder, run_cut_off_pair, run_failed_holder};
 pub use loaded::{

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-const PROGRAMS: [&str; 9] = [
+const PROGRAMS: [&str; 10] = [
     "alive",
     "broadcast",
     "confirm",
+    "delivered",
     "dispatch",
     "lookup",
     "order",
@@ -34,7 +35,7 @@ fn what_does_not_exist_is_a_mistake_in_usage_that_names_what_does() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         stderr.contains(
-            "dispatch, prepare, slice, prepare_ok, alive, broadcast, order, confirm, lookup and all"
+            "dispatch, prepare, slice, prepare_ok, alive, broadcast, delivered, order, confirm, lookup and all"
         ),
         "{stderr}"
     );

@@ -33,11 +33,12 @@ pub(super) enum Lane {
 }
 
 /// The tests that run the previous release, which has to be built first.
-const UPGRADES: [&str; 4] = [
+const UPGRADES: [&str; 5] = [
     "cli/system::redis::adaptive::absent_voters::this_release_and_the_previous",
     "cli/system::redis::adaptive::this_release_and_the_previous",
     "cli/system::redis::cluster::machines::upgrade::",
     "cli/system::redis::previous_commands::",
+    "cli/system::group::firewall::rules_apply_beside",
 ];
 
 const ALL: &[&str] = &[
@@ -45,6 +46,7 @@ const ALL: &[&str] = &[
     UPGRADES[1],
     UPGRADES[2],
     UPGRADES[3],
+    UPGRADES[4],
     // It builds an earlier release too.
     "xtask/xtask::packaging::tests::an_open_group_upgrades",
     // These run the benchmarks, which no user's program depends on.
@@ -97,6 +99,7 @@ const GATE: &[&str] = &[
     "cli/system::group::bad_links::",
     "cli/system::group::clocks::",
     "cli/system::group::encryption::",
+    "cli/system::group::firewall::",
     "cli/system::group::in_parts::",
     "cli/system::group::interface::",
     "cli/system::group::keys::",

@@ -37,6 +37,7 @@ const MAP_HANDLE: u64 = 0x4d41_5000_0000_0000;
 const TAIL_CALL: u32 = 12;
 const SKB_STORE_BYTES: u32 = 9;
 const SKB_LOAD_BYTES: u32 = 26;
+const SKB_LOAD_BYTES_RELATIVE: u32 = 68;
 const EFAULT: i64 = 14;
 /// The lowest stack offset that programs with atomics may use. Lowered atomics use the slot below it.
 const LOWEST: i16 = -504;
@@ -405,6 +406,16 @@ impl Session {
             SKB_STORE_BYTES | SKB_LOAD_BYTES => {
                 self.copy_bytes(number == SKB_STORE_BYTES, arguments)
             }
+            SKB_LOAD_BYTES_RELATIVE => {
+                let [context, offset, address, length, start] = arguments;
+                // As in the interpreter, the packet starts with an Ethernet header without tags.
+                let header = match start {
+                    0 => 0,
+                    1 => 14,
+                    _ => self.cpu.packet().len() as u64 + 1,
+                };
+                self.copy_bytes(false, [context, offset + header, address, length, 0])
+            }
             134 => Ok(state.query(map(arguments[0])?, arguments[1])),
             _ => {
                 self.read_arena();
@@ -458,7 +469,7 @@ macro_rules! helpers {
     };
 }
 
-helpers! { 1 5 7 8 9 10 11 12 13 18 19 23 26 31 32 34 38 39 41 43 44 48 54 65 118 125 130 131 132 133 134 160 188 208 }
+helpers! { 1 5 7 8 9 10 11 12 13 18 19 23 26 31 32 34 38 39 41 43 44 48 54 65 68 118 125 130 131 132 133 134 160 188 208 }
 
 /// The program's bytecode, lowered to what rbpf supports.
 fn lowered(image: &Image) -> Result<Vec<u8>, EngineError> {

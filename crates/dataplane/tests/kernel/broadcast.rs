@@ -218,7 +218,7 @@ fn a_copy_reaches_every_backup(v6: bool) {
     let primary = net.hosts[0].clone();
     primary
         .in_namespace(|| {
-            let dataplane = net.attach();
+            let mut dataplane = net.attach();
             let socket = UdpSocket::bind(net.addresses[0]).expect("a socket");
             net.wires.iter().for_each(|wire| drop(captured(wire)));
 
@@ -279,6 +279,18 @@ fn a_copy_reaches_every_backup(v6: bool) {
                 .collect();
             assert_eq!(wires, [false, true, true]);
             assert_eq!(counted(&dataplane), counters);
+
+            // R18: a backup whose path is closed gets no copy, and carries none.
+            dataplane.host_mut().close_path(ReplicaId(1));
+            let mut plain = Vec::new();
+            assert_eq!(dataplane.carrier(&mut plain), Some(ReplicaId(2)));
+            assert_eq!(plain, [ReplicaId(1), ReplicaId(HOSTS as u8)]);
+            let message = flagged(prepare(VIEW, 1, &[3]));
+            socket
+                .send_to(&message, net.addresses[2])
+                .expect("it leaves");
+            net.got(&[2, 3], &message);
+            assert!(counted(&dataplane).contains(&("closed_path", 1)));
 
             // The program is detached when its owner is dropped.
             drop(dataplane);

@@ -36,9 +36,11 @@ const STALE: Duration = Duration::from_millis(60);
 
 const STALE_TRIES: usize = 15;
 
-/// Paths that need a second thread, a full ring of 1 MiB, or a device that refuses. Other tests
-/// take them.
-const ELSEWHERE: [(&str, &str); 9] = [
+/// Paths that need a second thread, a full ring of 1 MiB, a socket, a neighbour, or a device that
+/// refuses. Other tests take them.
+const ELSEWHERE: [(&str, &str); 11] = [
+    ("delivered", "renewed"),
+    ("broadcast", "closed_path"),
     ("alive", "dropped_unanswered"),
     ("prepare", "passed_ring_full"),
     ("prepare", "passed_lost_race"),
@@ -154,6 +156,11 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
         .arm(View(view), true, OpNumber(last));
     corpus.all_frames("a primary of a learner, which counts receipts", view, last);
     corpus.group.drain();
+    corpus.group.dataplane.host_mut().close_path(ReplicaId(2));
+    let probe = corpus.group.net.frame(2, ME, &question(2, view));
+    corpus.receive(&probe.bytes());
+    let host = corpus.group.dataplane.host_mut();
+    host.open_path(ReplicaId(2), Time(u64::MAX));
     let mut image = corpus.group.dataplane.image();
     image.shared[offset_of!(Shared, owner) / 8] |= OWNER_DIED;
     corpus.group.dataplane.restore(&image);

@@ -8,7 +8,7 @@ use bpf_asm::harness::{Harness, Outcome};
 use bpf_asm::interpreter::SkbInput;
 use electrode_dataplane::{Image, IngressHook, Requests};
 use electrode_fastpath::abi::Shared;
-use electrode_fastpath::programs::{NAMES, build_for};
+use electrode_fastpath::programs::{NAMES, build_interpreted};
 use electrode_testkit::require_root;
 
 use crate::frame::Frame;
@@ -56,7 +56,7 @@ fn cases() -> &'static [Case] {
 }
 
 fn harness() -> Harness {
-    let programs = NAMES.map(|name| build_for(name, IngressHook::Tc).unwrap().unwrap());
+    let programs = NAMES.map(|name| build_interpreted(name, IngressHook::Tc).unwrap().unwrap());
     let harness = Harness::new(programs).unwrap();
     for (index, name) in Requests::ALL.jumps(ALL) {
         harness.jump("programs", index as u32, name).unwrap();

@@ -1,6 +1,6 @@
 //! The programs in the real kernel, run by BPF_PROG_TEST_RUN on frames that are built here. The
 //! copies of `broadcast` really leave, so its tests run between network namespaces. The expected
-//! behaviour is in docs/internals/fast-path.md, and so are the rules R1 to R17.
+//! behaviour is in docs/internals/fast-path.md, and so are the rules R1 to R18.
 //!
 //! Beside the kernel, bpf-asm's interpreter and rbpf run the same programs on the same frames and
 //! maps ([`shadow`]); any difference fails the test. So do the same programs in C, in the kernel,

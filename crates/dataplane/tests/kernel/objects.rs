@@ -96,7 +96,7 @@ fn objects_load_with_bpftool() {
         mount -t bpf bpf "$2" &&
         bpftool prog loadall "$1" "$2/programs" pinmaps "$2/maps" &&
         ls "$2/maps" &&
-        for name in dispatch prepare slice prepare_ok alive broadcast order confirm lookup; do
+        for name in dispatch prepare slice prepare_ok alive broadcast delivered order confirm lookup; do
             bpftool --json prog show pinned "$2/programs/$name" || exit 1
         done"#;
     let run = Command::new("unshare")

@@ -14,7 +14,7 @@ use electrode_dataplane::{Dataplane, Image, Programs, Requests};
 use electrode_fastpath::abi::delegation::{Delegated, LastOrdered};
 use electrode_fastpath::abi::{Heard, RECORD_NOTICE, RecordHeader, STALE_INTERVAL_NS, Shared};
 use electrode_fastpath::counters::Counters;
-use electrode_fastpath::programs::{Jump, NAMES, build};
+use electrode_fastpath::programs::{IngressHook, Jump, NAMES, build_interpreted};
 use nix::time::{ClockId, clock_gettime};
 
 use crate::twin::{Build, Twin};
@@ -71,8 +71,13 @@ struct Moment {
 impl Shadow {
     pub(crate) fn new(programs: Programs, requests: Requests) -> Shadow {
         static BUILT: OnceLock<[Program; NAMES.len()]> = OnceLock::new();
-        let built = BUILT
-            .get_or_init(|| NAMES.map(|name| build(name).expect("a program").expect("it builds")));
+        let built = BUILT.get_or_init(|| {
+            NAMES.map(|name| {
+                build_interpreted(name, IngressHook::Xdp)
+                    .expect("a program")
+                    .expect("it builds")
+            })
+        });
         let other = |engine| Other::new(engine, requests.jumps(programs), built.clone());
         // The programs for whole requests have no twins in C.
         let in_c = (requests == Requests::NONE).then_some(Programs {

@@ -11,8 +11,9 @@ use electrode_vr::{ClientId, RequestNumber, Time, Token};
 use super::MS;
 use super::backoff::Backoff;
 
-/// How long a client stays admitted after a request that user space verified, in nanoseconds.
-const ADMITTED_FOR: u64 = 10_000 * MS;
+/// How long a client stays admitted after a request that user space verified, in nanoseconds. Its next
+/// request then passes the firewall again (R18).
+const ADMITTED_FOR: u64 = 500 * MS;
 /// Fewer replies that were lost are too few for a verdict.
 const LEAST_LOST: u64 = 2;
 /// So many replies without a verdict show that they arrive.
@@ -44,7 +45,14 @@ impl AdmittedClients {
         self.0.push((client, now.plus(ADMITTED_FOR)));
     }
 
-    /// Their keys may have changed.
+    /// This client has missed a reply, which a firewall may have dropped.
+    pub(super) fn revoke(&mut self, client: &Admitted) {
+        if let Some((_, until)) = self.0.iter_mut().find(|(known, _)| known == client) {
+            *until = Time(0);
+        }
+    }
+
+    /// Their keys may have changed, or a firewall refuses replies.
     pub(super) fn revoke_all(&mut self) {
         self.0.iter_mut().for_each(|(_, until)| *until = Time(0));
     }

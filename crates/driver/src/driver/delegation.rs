@@ -19,6 +19,9 @@ const OP_BYTES: usize = (SMALL - HEADER_BYTES - ENTRY_HEADER_BYTES) / 8 * 8;
 const OPS: u64 = 4096;
 /// The primary executes its kernel's ops at the latest this long after, in nanoseconds.
 const EXECUTION_LAG: u64 = 5 * MS;
+/// The longest time for which the kernel orders after its process should have woken, in nanoseconds. With
+/// a client's admission that is less than a second, whatever the timeout factor (R18).
+const OVERSLEPT: u64 = 400 * MS;
 /// How often the ring is read before a recall, while the kernel goes on.
 const READS_AHEAD: usize = 2;
 
@@ -29,6 +32,8 @@ pub(super) struct Delegating {
     open: Option<(OpNumber, Time)>,
     pub(super) admitted: AdmittedClients,
     losses: Losses,
+    /// The datagrams that the network stack had refused to send before the last delegation.
+    refused_sends: u64,
     /// The read that the core is being given, if its result is to be cached, and its client.
     reading: Option<(Payload, Admitted)>,
     /// The version of cached results, and the state that it names: how often the kernel's part was
@@ -81,6 +86,7 @@ impl Driver<'_> {
                 }
             };
             if again && known {
+                self.delegation.admitted.revoke(&entry);
                 self.note_retry(system);
             } else if !again && wanted && system.may_answer(address) {
                 match question.request.is_read() {
@@ -137,6 +143,11 @@ impl Driver<'_> {
     /// Opens a delegation if the kernel has anything to do. The thread wants to sleep until `until`;
     /// returns until when it may.
     pub(super) fn delegate<Y: System>(&mut self, system: &mut Y, now: Time, until: Time) -> Time {
+        // A client that gives up before its first retry never reports a reply that an output rule dropped.
+        let refused = system.refused_sends();
+        if std::mem::replace(&mut self.delegation.refused_sends, refused) != refused {
+            self.delegation.admitted.revoke_all();
+        }
         let delegation = &self.delegation;
         let unwanted = delegation.admitted.is_empty() || self.replies_are_lost();
         if unwanted || delegation.open.is_some() || self.armed != Some(Armed::Primary) {
@@ -170,7 +181,7 @@ impl Driver<'_> {
                 op_bytes: OP_BYTES.min(self.core.config().limits.op_bytes) as u64,
                 mask: ordering.credit.mask,
                 pattern: ordering.credit.pattern,
-                until: on_kernel(until.plus(timing.heartbeat)),
+                until: on_kernel(until.plus(timing.heartbeat.min(OVERSLEPT))),
                 sign: ordering.sign.0,
                 shift: ordering.shift,
                 least_ms: ordering.clock.least.0,

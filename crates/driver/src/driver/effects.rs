@@ -267,6 +267,7 @@ impl Driver<'_> {
         self.arms += 1;
         self.last_stored = self.now;
         self.door.forget_slices();
+        self.close_silent_paths(system);
         if let Some(host) = system.host() {
             host.set_receipts(
                 self.core.gives_receipts() || primary && self.core.config().is_adaptive(),

@@ -145,6 +145,9 @@ impl Driver<'_> {
                     }
                     Message::Prepare(_) => self.answers.came_past_kernel(),
                     Message::NewEpoch(news) if self.withholds(&news.epoch) => return Ok(()),
+                    Message::HelloOk(reply) if self.take_probe_reply(system, from, reply.nonce) => {
+                        return Ok(());
+                    }
                     Message::SyncPolicy(policy) => self.look_at_receipts(system, policy.received),
                     _ => {}
                 }

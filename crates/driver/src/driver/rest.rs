@@ -40,6 +40,9 @@ impl Driver<'_> {
         }
         let tick = self.core.deadline();
         let mut until = self.door.deadline().map_or(tick, |door| door.min(tick));
+        if let Some(probes) = self.paths_deadline(system) {
+            until = until.min(probes);
+        }
         let mut restless = self.busy_poll || self.ring_left || self.chunks.are_waiting();
         if let Some(host) = system.host() {
             let backup = self.armed == Some(Armed::Backup);

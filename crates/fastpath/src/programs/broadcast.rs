@@ -1,6 +1,6 @@
 //! `broadcast` (TC egress, primary): user space sends one Prepare with `FLAG_BROADCAST` to one
-//! backup. The program sends a copy to each other backup whose next hop is known; the original
-//! leaves last.
+//! backup. The program sends a copy to each other backup whose next hop is known and whose path
+//! is open; the original leaves last.
 //!
 //! It never decides a packet's fate. Every path returns `TC_ACT_UNSPEC` (`TCX_NEXT`), so that later
 //! programs and filters see foreign packets, the original and each copy.
@@ -13,7 +13,7 @@ use super::frames::{Ethernet, Frame, Ipv4, Ipv6, Udp, mac_of, set_mac};
 use super::header::message;
 use super::helpers::{MANGLED_0, PSEUDO, clone_out, has_segments, update_checksum};
 use super::maps::{TARGETS, count, refuse, shared};
-use crate::abi::{CLONE_MARK, PEERS, TARGET_RESOLVED};
+use crate::abi::{CLONE_MARK, PATH_CLOSED, PEERS, TARGET_RESOLVED};
 use crate::counters::Counters;
 
 #[program(Tc, otherwise = TC_ACT_UNSPEC, target = &super::target())]
@@ -60,6 +60,11 @@ pub(super) fn broadcast(ctx: &mut Ctx<Tc>) -> u32 {
         if target.mac & TARGET_RESOLVED == 0 {
             cold_path();
             count(Counters::broadcast_unresolved);
+            continue;
+        }
+        if shared.paths[replica as usize] == PATH_CLOSED {
+            cold_path();
+            count(Counters::broadcast_closed);
             continue;
         }
         if redirect(

@@ -6,7 +6,7 @@ use electrode_wire::header::FLAG_KERNEL;
 
 use super::Jump;
 use super::header::{ALIVE, PREPARE, PREPARE_HELD, PREPARE_OK, SLICE, message};
-use super::helpers::continue_in;
+use super::helpers::{coarse_ktime_ns, continue_in};
 use super::ingress::{Ingress, is_for_this_host};
 use super::maps::{count, refuse, shared};
 use crate::abi::delegation::UNDECIDED;
@@ -41,6 +41,12 @@ pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
         || !is_for_this_host(ctx, shared)
     {
         refuse(Counters::dispatch_foreign, K::PASS);
+    }
+    // R18 holds for every program that is called from here. Each checks that the sender is the packet's source.
+    if let Some(open_until) = shared.paths.get(usize::from(header.sender))
+        && open_until.wrapping_sub(1) <= coarse_ktime_ns()
+    {
+        refuse(Counters::dispatch_closed, K::PASS);
     }
     match header.kind {
         PREPARE => {

@@ -1,6 +1,7 @@
 //! The kernel's helpers and context fields, as the programs use them. Those that give a `bool` tell whether they worked.
 
 use bpf_asm::builder::Kind;
+use bpf_asm::helper::KTIME_GET_COARSE_NS;
 use bpf_asm::lang::*;
 
 use super::frames::Udp;
@@ -12,6 +13,13 @@ pub(super) const PSEUDO: u64 = 1 << 4;
 pub(super) const MANGLED_0: u64 = 1 << 5;
 /// With `BPF_F_MARK_ENFORCE`: a checksum of 0 is written as all ones.
 pub(super) const NEVER_0: u64 = MANGLED_0 | 1 << 6;
+
+/// The time of `ktime_ns` at the last timer tick. It takes no reading of the clock source.
+#[function]
+pub(super) fn coarse_ktime_ns() -> u64 {
+    const COARSE_CLOCK: KernelFunction<(), u64> = KernelFunction::helper(KTIME_GET_COARSE_NS);
+    COARSE_CLOCK.call(())
+}
 
 /// Continues in another program, if that is loaded.
 #[function]

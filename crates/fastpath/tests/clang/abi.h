@@ -4,6 +4,8 @@
 #define INLINE static __attribute__((always_inline))
 #define UNLIKELY(condition) __builtin_expect(!!(condition), 0)
 
+static u64 (*const ktime_coarse_ns)(void) = (void *)160;
+
 #define PEERS 16
 #define SLOTS 1024
 #define BATCH_OPS 64
@@ -18,6 +20,8 @@
 #define RECORD_NOTICE (~0ull)
 #define RECORD_SLICE (1ull << 32)
 #define LONGEST_IN_SLICES (8 * 1368)
+#define PATH_CLOSED 1
+#define PATH_OPEN_NS 700000000ull
 #define TARGET_RESOLVED (1ull << 63)
 
 enum { FLAG_STORE = 1, FLAG_ANSWER = 2, FLAG_COUNT = 4, FLAG_OTHER_KEY = 8 };
@@ -47,6 +51,7 @@ struct block {
 struct shared {
     u64 tail, wake, stale_passed, turn, owner, slice, delegation, mac;
     struct block blocks[2];
+    u64 paths[PEERS];
 };
 
 struct target {
@@ -79,6 +84,7 @@ struct entry {
 /* In the order of src/counters.rs. */
 enum counter {
     dispatch_foreign, dispatch_other, dispatch_prepare, dispatch_slice, dispatch_prepare_ok, dispatch_alive,
+    dispatch_closed, delivered_renewed,
     prepare_stored, prepare_slice, prepare_acked, prepare_duplicate, prepare_fenced, prepare_group, prepare_newer,
     prepare_older_passed, prepare_gap, prepare_apart, prepare_slice_again, prepare_large, prepare_full, prepare_race, prepare_older,
     prepare_check, prepare_other_key, prepare_index, prepare_source, prepare_malformed, prepare_unanswered,
@@ -87,7 +93,7 @@ enum counter {
     prepare_ok_older, prepare_ok_check, prepare_ok_index, prepare_ok_source, prepare_ok_malformed,
     alive_answered, alive_fenced, alive_group, alive_view, alive_silent, alive_starved, alive_dead, alive_check,
     alive_index, alive_source, alive_malformed, alive_unanswered,
-    broadcast_handled, broadcast_cloned, broadcast_clone_failed, broadcast_unresolved, broadcast_unfit,
+    broadcast_handled, broadcast_cloned, broadcast_clone_failed, broadcast_unresolved, broadcast_closed, broadcast_unfit,
     /* Those of `order`, `confirm` and `lookup` follow, which have no twin in C. */
     COUNTERS = broadcast_unfit + 1 + 21
 };

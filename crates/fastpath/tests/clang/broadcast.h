@@ -104,6 +104,10 @@ int broadcast(struct skb *ctx) {
             add(broadcast_unresolved, 1);
             continue;
         }
+        if (UNLIKELY(shared->paths[at] == PATH_CLOSED)) {
+            add(broadcast_closed, 1);
+            continue;
+        }
         struct destination to = {target->mac, {{peer->address[0], peer->address[1]}, peer->port}};
         if (!rewrite(ctx, parsed.ip, parsed.udp, parsed.family, to))
             break;

@@ -29,6 +29,10 @@ int dispatch(struct xdp_md *ctx) {
     if (mac != shared->mac && shared->mac)
         return leave(dispatch_foreign, XDP_PASS);
 
+    u64 sender = header->sender;
+    if (sender < PEERS && UNLIKELY(shared->paths[sender] - 1 <= ktime_coarse_ns()))
+        return leave(dispatch_closed, XDP_PASS);
+
     u8 kind = header->kind;
     if (kind == MESSAGE_PREPARE) {
         add(dispatch_prepare, 1);

@@ -8,6 +8,7 @@
 
 #include "alive.h"
 #include "broadcast.h"
+#include "delivered.h"
 #include "dispatch.h"
 #include "prepare.h"
 #include "prepare_ok.h"

@@ -19,7 +19,7 @@ use electrode_fastpath::abi::delegation::{
 };
 use electrode_fastpath::abi::{Block, PEERS, RecordHeader, TARGET_RESOLVED, Target};
 use electrode_fastpath::host::{Host, Identity, Memory, Progress, Word};
-use electrode_fastpath::programs::{NAMES, Programs, Requests, build};
+use electrode_fastpath::programs::{IngressHook, NAMES, Programs, Requests, build_interpreted};
 use electrode_vr::message::PrepareOk;
 use electrode_vr::{
     ClientId, GroupId, LifeSign, Members, Message, OpNumber, ReplicaId, Reply, RequestNumber, Token,
@@ -194,7 +194,7 @@ struct Start {
 
 impl Start {
     fn new() -> Start {
-        let built = NAMES.map(|name| build(name).unwrap().unwrap());
+        let built = NAMES.map(|name| build_interpreted(name, IngressHook::Xdp).unwrap().unwrap());
         let harness = Harness::on(Machine::with_cpus(2), built).unwrap();
         for (index, name) in Requests::ALL.jumps(Programs::ALL) {
             harness.jump("programs", index as u32, name).unwrap();

@@ -224,6 +224,7 @@ impl Memory for Shared {
             Word::Tail | Word::Slot(_) => self.interleave(),
             Word::Wake | Word::Turn | Word::HeardAt(_) | Word::HeardOp(_) | Word::HeardSign(_) => {}
             Word::Delegation | Word::Delegated(_) => unreachable!("nothing is delegated here"),
+            Word::Path(_) => unreachable!("there is no firewall here"),
         }
         let state = self.state.borrow();
         let heard = |index| state.heard.get(&index).copied().unwrap_or_default();
@@ -231,7 +232,7 @@ impl Memory for Shared {
             Word::Tail => state.tail,
             Word::Wake => state.wake,
             // There is no time here, so this word is always 0.
-            Word::Turn | Word::Delegation | Word::Delegated(_) => 0,
+            Word::Turn | Word::Delegation | Word::Delegated(_) | Word::Path(_) => 0,
             Word::Slot(index) => state.slots.get(&index).copied().unwrap_or_default(),
             Word::HeardAt(index) => heard(index).at,
             Word::HeardOp(index) => heard(index).op,
@@ -246,6 +247,7 @@ impl Memory for Shared {
             Word::Slot(index) => value != 0 || self.state.borrow().slots.contains_key(&index),
             Word::Tail => true,
             Word::Delegation | Word::Delegated(_) => unreachable!("nothing is delegated here"),
+            Word::Path(_) => unreachable!("there is no firewall here"),
             Word::Wake | Word::Turn | Word::HeardAt(_) | Word::HeardOp(_) | Word::HeardSign(_) => {
                 false
             }
@@ -257,7 +259,7 @@ impl Memory for Shared {
         match word {
             Word::Tail => state.tail = value,
             Word::Wake => state.wake = value,
-            Word::Turn | Word::Delegation | Word::Delegated(_) => {}
+            Word::Turn | Word::Delegation | Word::Delegated(_) | Word::Path(_) => {}
             Word::Slot(index) if value == 0 => {
                 state.slots.remove(&index);
             }

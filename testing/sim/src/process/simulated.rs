@@ -376,15 +376,20 @@ impl Kernel for Simulated<'_, '_> {
         Ok(None)
     }
 
-    /// Every neighbour is known here, so no backup needs plain messages.
-    fn carrier(&mut self, bytes: usize, _plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
+    /// Every neighbour is known here, so only a closed path makes a backup need plain messages.
+    fn carrier(&mut self, bytes: usize, plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
         let copied = self.equipment.broadcasts && bytes <= self.payload();
-        self.equipment.carrier.filter(|_| copied)
+        let host = self.equipment.host.as_ref().filter(|_| copied)?;
+        host.carrier(self.equipment.others.iter().copied(), |_| true, plain)
     }
 
     fn reach(&mut self, door: &Door) {
-        self.equipment.carrier = door.others().first().copied();
+        self.equipment.others = door.others().to_vec();
         self.equipment.card.reach(door.addresses());
+    }
+
+    fn refused_sends(&mut self) -> u64 {
+        self.equipment.card.refused_sends()
     }
 
     fn copies(&mut self) -> Option<u64> {

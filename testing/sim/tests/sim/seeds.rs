@@ -524,6 +524,11 @@ fn groups_with_adaptive_durability_go_on_without_absent_voters_when_permitted() 
 }
 
 #[test]
+fn programs_obey_firewall_rules_within_a_second() {
+    scenario_holds(electrode_sim::run_firewall);
+}
+
+#[test]
 fn groups_with_random_loss_send_hardly_any_prepare_twice() {
     scenario_holds(electrode_sim::run_random_loss);
 }

@@ -328,6 +328,11 @@ impl Kernel for Paper {
         Ok(self.ring.pop_front())
     }
 
+    /// Probes would come between the lines that the tests expect.
+    fn may_have_firewall(&self) -> bool {
+        false
+    }
+
     fn reach(&mut self, door: &Door) {
         self.line("reach", door.others().len());
     }

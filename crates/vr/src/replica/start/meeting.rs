@@ -90,7 +90,9 @@ impl Replica<'_> {
         }
     }
 
-    pub(in crate::replica) fn hello(&self) -> Hello {
+    /// The Hello with which this process introduces itself.
+    #[must_use]
+    pub fn hello(&self) -> Hello {
         Hello {
             nonce: self.startup.first_start.nonce,
             group: self.membership.group,

@@ -283,6 +283,11 @@ impl Kernel for Timeless<'_> {
         Ok(Some(record.prepare))
     }
 
+    /// Paths close by time, and there is none here.
+    fn may_have_firewall(&self) -> bool {
+        false
+    }
+
     fn reach(&mut self, _door: &Door) {}
 
     fn carrier(&mut self, _bytes: usize, _plain: &mut Vec<ReplicaId>) -> Option<ReplicaId> {
