@@ -75,7 +75,10 @@ fn start(hook: &str, ipv6: bool, old: Option<&Path>) -> Option<Group> {
     let launch = launch(3 * timeout_factor()).accelerate("all").with(&flags);
     let mut group = TestGroup::in_namespaces(3, ipv6, HostOptions::default(), &launch)?;
     if let Some(binary) = old {
-        binary.clone_into(&mut group.launch_mut(OLD).binary);
+        let launch = group.launch_mut(OLD);
+        binary.clone_into(&mut launch.binary);
+        // 0.6.0 is open without this flag, and refuses it.
+        launch.arguments.retain(|word| word != "--insecure");
     }
     Some(Group::of(group))
 }

@@ -229,18 +229,6 @@ fn this_release_and_the_previous_one_go_on_without_a_voter() {
             lead_with(group, primary);
             let (present, absent) = lose_majority(group, disks, 3);
             go_on_without(group, &absent, "may be lost");
-            if absent == [OLD] {
-                // If it has executed lost ops, it saves them and asks for an empty directory, as compatibility.md says.
-                group.resume(OLD);
-                group.poll("the old replica's return", || {
-                    let has_saved = group.logged(OLD, "saved the outvoted state") > 0;
-                    let report = group.status(OLD)?;
-                    (has_saved || report.is_ready() && report.role == "backup").then_some(())
-                });
-                group.kill(OLD);
-                empty_state_dir(group, OLD);
-                group.spawn(OLD);
-            }
             expect_rejoin(group, present[0], &absent);
         });
     }
