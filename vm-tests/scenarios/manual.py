@@ -175,7 +175,7 @@ def key_hashes() -> list[str]:
 
 def rotate_group_key() -> None:
     """Follows "Rotation" in docs/operating/security.md."""
-    client.succeed("mv group-key old-key && electrode keygen new-key")
+    client.succeed("cp group-key old-key && electrode keygen new-key")
     before, hashes = processes(), key_hashes()
     assert len(hashes) >= len(replicas), hashes
 
