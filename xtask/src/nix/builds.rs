@@ -24,7 +24,7 @@ set -eu -o pipefail
 shopt -s nullglob
 export REAL_RUSTC=$(command -v rustc)
 triple=$(rustc --print host-tuple)
-cargo() { PATH=$tools:$PATH CARGO_AUDITABLE_IGNORE_UNSUPPORTED=1 "$real_cargo" auditable "$@"; }
+cargo() { PATH=$tools:$PATH CARGO_AUDITABLE_IGNORE_UNSUPPORTED=1 command "$real_cargo" auditable "$@"; }
 runHook() { :; }
 installManPage() { test -s "$1"; }
 installShellCompletion() { test -s "${@: -1}"; }
