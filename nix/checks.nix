@@ -53,6 +53,8 @@ let
             { address = "10.0.0.3"; }
           ];
           interface = "eth0";
+          groupKeyFile = "/var/lib/secrets/electrode-group-key";
+          encrypt = true;
         };
       }
     ];
