@@ -42,6 +42,12 @@ class Container:
         """The container reads the limit as that of its cgroup. Nothing enforces it."""
         (self.root / "cgroup/memory.max").write_text(f"{parse_bytes(limit)}\n")
 
+    def has_store_limit(self, host: Host) -> bool:
+        """Whether the group limits its memory to three quarters of this container's."""
+        limit = int((self.root / "cgroup/memory.max").read_text()) * 3 // 4
+        setting = self.execute(host, [ENTRYPOINT, "config", "get", "memory-limit"])
+        return setting.stdout.split() == ["memory-limit", str(limit)]
+
     def publish(self, addresses: dict[str, str]) -> None:
         """From now on exactly these names resolve."""
         hosts = self.root / "etc/hosts.new"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 from clients import Access, Writer, call
-from network import sh
+from network import sh, wait
 from pods import Node
 
 TREE = Path(__file__).resolve().parents[2]
@@ -43,7 +43,16 @@ def writer_of(node: Node, certificate: Path | None = None) -> Writer:
 
 
 def reports(node: Node) -> list[dict]:
-    return json.loads(node.pods[0].execute("status", "--json", "--timeout-ms", "5000"))["replicas"]
+    """The replicas' reports, once the group or its cluster is healthy."""
+    pod = node.pods[0]
+    runs = []
+
+    def is_healthy() -> bool:
+        runs.append(pod.container.execute(pod.host, ["electrode", "status", "--json", "--timeout-ms", "5000"]))
+        return runs[-1].returncode == 0
+
+    wait("a healthy group", lambda: node.reconcile() or is_healthy(), lambda: runs[-1].stdout + runs[-1].stderr)
+    return json.loads(runs[-1].stdout)["replicas"]
 
 
 def check_safe(node: Node) -> None:
@@ -52,6 +61,7 @@ def check_safe(node: Node) -> None:
         assert settings == ["disk", "required", False], settings
     for pod in node.pods.values():
         assert pod.manifest["resources"]["limits"]["memory"] == pod.manifest["resources"]["requests"]["memory"]
+    node.wait("the memory limit", lambda: node.pods[0].container.has_store_limit(node.pods[0].host))
 
 
 def check_sentinel(node: Node, certificate: Path | None = None) -> None:

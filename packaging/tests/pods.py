@@ -144,10 +144,11 @@ class Node:
         for index in range(self.objects["StatefulSet", self.name]["spec"]["replicas"]):
             if index not in self.pods:
                 self.pods[index] = Pod(self, index, next(self.numbers))
+        pods = [pod for node in self.all for pod in node.pods.values()]
+        published = [pod for pod in pods if pod.is_published()]
+        for pod in pods:
+            pod.container.publish({other.dns_name: other.address for other in [pod, *published]})
         for pod in self.pods.values():
-            pods = [other for node in self.all for other in node.pods.values()]
-            known = [other for other in pods if other is pod or other.is_published()]
-            pod.container.publish({other.dns_name: other.address for other in known})
             pod.keep_running()
         self.ready = [pod for pod in self.pods.values() if pod.passes("readinessProbe")]
 

@@ -102,7 +102,6 @@ def test_production(directory, binary, objects):
     load.check("production: a rolling restart", node.wait)
     check_safe(node)
     pod = node.pods[0]
-    assert pod.execute("config", "get", "memory-limit").split() == ["memory-limit", str(1536 << 20)]
     pod.execute("export", "--output", "/tmp/dump.rdb")
     pod.execute("import", "--check", "/tmp/dump.rdb")
 

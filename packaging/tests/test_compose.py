@@ -10,7 +10,6 @@ from pathlib import Path
 
 from clients import Access, Writer, check_closed, login_of
 from compose import Project
-from container import parse_bytes
 from network import isolate
 
 TREE = Path(__file__).resolve().parents[2]
@@ -39,7 +38,7 @@ def test_defaults(directory: Path, binary: Path) -> None:
     first, second, third = project.replicas
     for replica in json.loads(first.execute("electrode", "status", "--json", "--timeout-ms", "5000"))["replicas"]:
         assert (replica["durability"], replica["encryption"]) == ("disk", "required")
-    assert all(parse_bytes(service.spec["mem_limit"]) >= 512 << 20 for service in project.replicas)
+    project.wait("the memory limit", lambda: all(one.container.has_store_limit(one.host) for one in project.replicas))
 
     for service in project.replicas:
         service.container.kill()
