@@ -1,18 +1,12 @@
 //! A request is authorised against the state at which it runs.
 
-use electrode_store::batch::{Commands, Marks, Outcome, Results, Unit};
+use electrode_store::batch::{Outcome, Results};
 use electrode_store::{Kv, level};
 
 use super::lab::{Lab, command};
 use crate::net::memory::Stream;
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key ";
-
-fn commands(words: &[&str]) -> Commands {
-    let mut commands = Commands::default();
-    commands.push(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-    commands
-}
 
 /// Executes another replica's ACL command.
 pub(super) fn acl(lab: &mut Lab, words: &[&str]) {
