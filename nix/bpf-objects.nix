@@ -6,7 +6,7 @@
 }:
 runCommand "electrode-bpf-objects-${electrode.version}" { } ''
   mkdir -p $out/lib/bpf
-  for program in dispatch prepare slice prepare_ok alive broadcast delivered order confirm lookup all; do
+  for program in dispatch prepare slice read_probe prepare_ok alive broadcast delivered order confirm lookup all; do
     ${lib.getExe electrode} dump --program $program --format elf --output $out/lib/bpf/$program.o
   done
 ''

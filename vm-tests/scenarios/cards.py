@@ -59,7 +59,7 @@ def check(what, interface, verdict, hook):
         start(0, "", f"--interface {interface} --hook xdp")
         machine.succeed(f"electrode client --config {config} --deadline 180 put greeting hello", timeout=30)
         wait_loaded(machine, f"--config {config}")
-        bench = f"electrode bench --config {config} --clients 4 --requests 200 --deadline 60 --json"
+        bench = f"electrode bench --config {config} --clients 4 --read-share 0 --requests 200 --deadline 60 --json"
         reports = []
 
         # The first Prepares may have come twice, since replica 1 was slow. Its kernel then pauses.

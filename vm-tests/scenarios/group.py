@@ -16,7 +16,7 @@ with subtest("what was written is read"):
 
 with subtest("requests under load go through the kernels"):
     before = reports()
-    said = client.succeed(f"electrode bench {CONFIG} --clients 4 --requests 200 --deadline 60 --json", timeout=60)
+    said = client.succeed(f"electrode bench {CONFIG} --clients 4 --read-share 0 --requests 200 --deadline 60 --json", timeout=60)
     assert json.loads(said)["errors"] == 0, said
     after = wait_for("all replicas agree", agree)
     primary = primary_of(after)
@@ -39,6 +39,17 @@ with subtest("the primary's kernel acknowledges puts alone"):
     assert all(report["accelerated"]["writes"] for report in reports()), reports()
     wait_for("puts without a process", acknowledged)
     wait_for("all replicas agree", agree)
+
+with subtest("reads write nothing, and the backups' kernels confirm the view for them"):
+    def confirmed(report: dict) -> int:
+        return report["counters"].get("read_probe", {}).get("answered", 0)
+
+    before = reports()
+    said = client.succeed(f"electrode bench {CONFIG} --read-share 1 --requests 200 --deadline 60 --json", timeout=60)
+    assert json.loads(said)["errors"] == 0, said
+    after = wait_for("all replicas agree", agree)
+    assert after[0]["op"] - before[0]["op"] < 50, (before, after)
+    assert sum(map(confirmed, after)) - sum(map(confirmed, before)) >= 20, (before, after)
 
 with subtest("programs end with their replica"):
     replicas[2].succeed("systemctl stop electrode")

@@ -53,7 +53,7 @@ const VALUES: &[(&str, &str)] = &[
     ("--op", "auto echo put"),
     (
         "--program",
-        "all dispatch prepare slice prepare_ok alive broadcast delivered order confirm lookup",
+        "all dispatch prepare slice read_probe prepare_ok alive broadcast delivered order confirm lookup",
     ),
 ];
 

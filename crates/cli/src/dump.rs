@@ -26,7 +26,7 @@ use crate::output::print;
     error_code(1, "the output can't be written")
 )]
 pub(crate) struct Dump {
-    /// dispatch, prepare, slice, prepare_ok (or prepare-ok), alive, broadcast, delivered, order, confirm, lookup, or all
+    /// dispatch, prepare, slice, read_probe, prepare_ok (or prepare-ok), alive, broadcast, delivered, order, confirm, lookup, or all
     #[argh(option)]
     program: Chosen,
 
@@ -158,7 +158,7 @@ mod tests {
         assert!(
             chosen("commit")
                 .unwrap_err()
-                .contains("dispatch, prepare, slice, prepare_ok, alive, broadcast")
+                .contains("dispatch, prepare, slice, read_probe, prepare_ok, alive, broadcast")
         );
     }
 }

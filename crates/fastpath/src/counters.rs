@@ -35,6 +35,8 @@ counters! {
     "dispatch" dispatch_prepare_ok: "prepare_ok",
     /// Handed to `alive`.
     "dispatch" dispatch_alive: "alive",
+    /// Handed to `read_probe`.
+    "dispatch" dispatch_read_probe: "read_probe",
     /// Passed: a firewall may have closed the path to its sender.
     "dispatch" dispatch_closed: "passed_closed_path",
 
@@ -143,6 +145,29 @@ counters! {
     "alive" alive_malformed: "dropped_malformed",
     /// Dropped: the answer couldn't be built (the backup asks again).
     "alive" alive_unanswered: "dropped_unanswered",
+
+    /// Answered: this backup is normal in the view.
+    "read_probe" read_probe_answered: "answered",
+    /// Passed: the primary wants the process's reply.
+    "read_probe" read_probe_bypassed: "passed_for_process",
+    /// Passed: fenced, no backup, or the generation moved.
+    "read_probe" read_probe_fenced: "passed_fenced",
+    /// Passed: of another group.
+    "read_probe" read_probe_group: "passed_group",
+    /// Passed: of another view, or not from this view's primary.
+    "read_probe" read_probe_view: "passed_other_view",
+    /// Dropped: the process is dying.
+    "read_probe" read_probe_dead: "dropped_dead",
+    /// Dropped: the check doesn't verify.
+    "read_probe" read_probe_check: "dropped_bad_check",
+    /// Dropped: no such replica, or this one itself.
+    "read_probe" read_probe_index: "dropped_bad_index",
+    /// Dropped: not from the sender's address.
+    "read_probe" read_probe_source: "dropped_wrong_source",
+    /// Dropped: it has a body.
+    "read_probe" read_probe_malformed: "dropped_malformed",
+    /// Dropped: the reply couldn't be built (the primary repeats the probe).
+    "read_probe" read_probe_unanswered: "dropped_unanswered",
 
     /// A message that was broadcast.
     "broadcast" broadcast_handled: "handled",

@@ -1,7 +1,7 @@
 //! The programs, and the maps that they share.
 //!
-//! `dispatch` is attached to XDP or to TC ingress. It continues in `prepare`, `slice`, `prepare_ok`, `alive`, `confirm`
-//! or `lookup` through a jump table, so that each can be left out. `broadcast` is attached to TC egress,
+//! `dispatch` is attached to XDP or to TC ingress. It continues in `prepare`, `slice`, `read_probe`, `prepare_ok`,
+//! `alive`, `confirm` or `lookup` through a jump table, so that each can be left out. `broadcast` is attached to TC egress,
 //! `order` to TC ingress, and `delivered` to the replica's socket. Their behaviour is specified in
 //! docs/internals/fast-path.md, in the same order of steps as here.
 
@@ -22,6 +22,7 @@ mod order;
 mod peer;
 mod prepare;
 mod prepare_ok;
+mod read_probe;
 mod request;
 mod siphash;
 mod slice;
@@ -39,7 +40,7 @@ pub use delivered::KEEP;
 pub struct Programs {
     /// TC egress on the primary: one Prepare in, a copy per backup out.
     pub broadcast: bool,
-    /// Ingress on the backups: store a Prepare, whole or in segments, and acknowledge it.
+    /// Ingress on the backups: store a Prepare, whole or in segments, and acknowledge it; confirm the view for reads.
     pub prepare: bool,
     /// Ingress on the primary: count PrepareOks, and answer liveness probes.
     pub prepare_ok: bool,
@@ -135,6 +136,8 @@ pub enum Jump {
     Confirm,
     /// That of `lookup`.
     Lookup,
+    /// That of `read_probe`.
+    ReadProbe,
 }
 
 /// A program, as the table has it.
@@ -176,7 +179,7 @@ fn target() -> Target {
 }
 
 /// The table of programs.
-const TABLE: [Listed; 10] = [
+const TABLE: [Listed; 11] = [
     Listed {
         name: "dispatch",
         build: [dispatch::dispatch::<Xdp>, dispatch::dispatch::<Tc>],
@@ -194,6 +197,12 @@ const TABLE: [Listed; 10] = [
         build: [slice::slice::<Xdp>, slice::slice::<Tc>],
         wanted: |of, _| of.prepare,
         jump: Some(Jump::Slice),
+    },
+    Listed {
+        name: "read_probe",
+        build: [read_probe::read_probe::<Xdp>, read_probe::read_probe::<Tc>],
+        wanted: |of, _| of.prepare,
+        jump: Some(Jump::ReadProbe),
     },
     Listed {
         name: "prepare_ok",
@@ -325,7 +334,7 @@ pub fn object_for(
     requests: Requests,
     hook: IngressHook,
 ) -> Result<Vec<u8>, ProgramsError> {
-    // The first seven are always built, since the loader expects their maps.
+    // Those that answer no whole requests are always built, since the loader expects their maps.
     let needed = requests.beside(programs).listed(Programs::ALL);
     let built = needed.map(|listed| listed.build_for(hook));
     object_of(built.collect::<Result<_, _>>()?)
@@ -391,7 +400,7 @@ pub const SOURCES: &[(&str, &str)] = {
     }
     files!(
         "" "/alive" "/answer" "/broadcast" "/checksum" "/confirm" "/delivered" "/dispatch" "/frames" "/header"
-        "/helpers" "/ingress" "/lookup" "/maps" "/order" "/peer" "/prepare" "/prepare_ok" "/request" "/siphash" "/slice"
+        "/helpers" "/ingress" "/lookup" "/maps" "/order" "/peer" "/prepare" "/prepare_ok" "/read_probe" "/request" "/siphash" "/slice"
     )
 };
 

@@ -479,6 +479,7 @@ impl Checks {
         life.armed = Some(view);
         if !primary {
             life.stored.insert(view, None);
+            self.probes.armed(node, view);
         }
     }
 
@@ -486,6 +487,9 @@ impl Checks {
     /// accept nothing more.
     pub(crate) fn fenced(&mut self, node: usize, last_op: OpNumber) {
         let life = &mut self.lives[node];
+        if let Some(view) = life.armed {
+            self.probes.fenced(node, view);
+        }
         if let Some(end) = life
             .armed
             .take()
@@ -532,8 +536,8 @@ impl Checks {
         let node = process.id();
         leases::note(&mut self.lives[node], message);
         self.look_at_read_index(message);
-        let is_normal = |view| process.core().status_and_view() == (Status::Normal, view);
-        let verdict = self.probes.sent(node, message, is_normal);
+        let state = process.core().status_and_view();
+        let verdict = self.probes.sent(node, message, state);
         self.require(probes::RULE, verdict);
         self.adaptive.sent(message, process.core().ledger(), node);
         let verdict = promises::sent(message, disk.promise, node);
@@ -601,6 +605,10 @@ impl Checks {
         if let Message::Prepare(prepare) = message {
             let verdict = delegation::prepared(&self.lives[node], prepare.view);
             return self.require(delegation::ORDERS, verdict);
+        }
+        if let Message::ReadProbeOk(reply) = message {
+            let verdict = self.probes.kernel_replied(node, reply.0);
+            return self.require(probes::RULE, verdict);
         }
         if let Message::AliveOk(_) = message {
             let offices = &self.lives[node].offices;

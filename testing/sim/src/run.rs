@@ -184,6 +184,8 @@ pub struct Report {
     pub reads: u64,
     /// Reads that a primary answered after a probe.
     pub probed_reads: u64,
+    /// Replies of kernels to those probes.
+    pub probes_by_kernels: u64,
     /// Reads that the backups' last processes took under leases.
     pub leased_at_backups: u64,
     /// Locks that were granted, keys that were seen to expire, and changes that watches reported.
@@ -887,6 +889,7 @@ fn report(world: &World) -> Report {
         far_views: world.counts.far_views,
         reads: world.clients.iter().map(|client| client.reads_done).sum(),
         probed_reads: world.checks.probes.confirmed,
+        probes_by_kernels: world.checks.probes.by_kernels,
         coordinated: {
             let promises = &world.known.promises;
             let grants = promises.tokens().count() as u64;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-const PROGRAMS: [&str; 10] = [
+const PROGRAMS: [&str; 11] = [
     "alive",
     "broadcast",
     "confirm",
@@ -13,6 +13,7 @@ const PROGRAMS: [&str; 10] = [
     "order",
     "prepare",
     "prepare_ok",
+    "read_probe",
     "slice",
 ];
 
@@ -35,7 +36,7 @@ fn what_does_not_exist_is_a_mistake_in_usage_that_names_what_does() {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
         stderr.contains(
-            "dispatch, prepare, slice, prepare_ok, alive, broadcast, delivered, order, confirm, lookup and all"
+            "dispatch, prepare, slice, read_probe, prepare_ok, alive, broadcast, delivered, order, confirm, lookup and all"
         ),
         "{stderr}"
     );

@@ -11,6 +11,12 @@ fn connect(group: &Group, index: usize) -> Connection {
     group.poll("the Redis port", || client.get_connection().ok())
 }
 
+fn turn_leases_off(group: &Group, connection: &mut Connection) {
+    let mut set = redis::cmd("CONFIG");
+    set.arg(&["SET", "read-leases", "no"]);
+    group.poll("the setting", || set.exec(connection).ok());
+}
+
 /// Waits until [`READS`] calls of `read` have passed without a new entry. The servers order a few of their own.
 fn until_nothing_is_logged(group: &Group, mut read: impl FnMut()) {
     let last_op = || group.expect_status(group.primary()).op;
@@ -25,9 +31,7 @@ fn until_nothing_is_logged(group: &Group, mut read: impl FnMut()) {
 fn reads_add_no_log_entry_in_disk_mode() {
     let group = Group::start_with(&["--durability=disk"]);
     let mut writer = connect(&group, group.primary());
-    let mut no_leases = redis::cmd("CONFIG");
-    no_leases.arg(&["SET", "read-leases", "no"]);
-    group.poll("the setting", || no_leases.exec(&mut writer).ok());
+    turn_leases_off(&group, &mut writer);
 
     for index in 0..3 {
         let mut reader = connect(&group, index);
@@ -41,6 +45,31 @@ fn reads_add_no_log_entry_in_disk_mode() {
     until_nothing_is_logged(&group, || {
         let read = smol::block_on(store.get(b"native")).unwrap();
         assert_eq!(read.as_deref(), Some(&b"value"[..]));
+    });
+}
+
+#[test]
+fn the_backups_kernels_confirm_the_view_for_each_read() {
+    if !electrode_testkit::require_root() {
+        return;
+    }
+    Group::on_hosts(|group| {
+        let mut connection = connect(&group, group.primary());
+        turn_leases_off(&group, &mut connection);
+        let () = connection.set("key", 7).unwrap();
+        let backup = group.backups()[0];
+        let confirmed = || {
+            let report = group.expect_status(backup);
+            let counters = report.counters.get("read_probe");
+            counters
+                .and_then(|counters| counters.get("answered").copied())
+                .unwrap_or(0)
+        };
+        group.poll("a kernel's reply to each probe", || {
+            let before = confirmed();
+            (0..READS).for_each(|_| assert_eq!(connection.get("key"), Ok(7)));
+            (confirmed() >= before + READS).then_some(())
+        });
     });
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use electrode_fastpath::abi::{OWNER_DIED, Shared, peers};
 use electrode_fastpath::counters::Counters;
 use electrode_testkit::require_root;
-use electrode_vr::message::{Alive, PreVote, PrepareHeld, PrepareOk};
+use electrode_vr::message::{Alive, PreVote, PrepareHeld, PrepareOk, ReadProbe};
 use electrode_vr::{
     Entry, Epoch, GroupId, Members, Message, Nonce, OpNumber, Prepare, ReplicaId, Standing, Time,
     View,
@@ -25,6 +25,7 @@ use crate::foreign::{Noise, damaged};
 use crate::group::{
     ALL, GROUP, Group, KEY, Net, V4, VIEW, encoded, encoded_with, entry, prepare_ok, sign,
 };
+use crate::read_probe::{probe_of, with_body};
 
 /// The replica that runs the programs: a backup in [`VIEW`], the primary in the next view.
 const ME: u8 = 1;
@@ -38,10 +39,11 @@ const STALE_TRIES: usize = 15;
 
 /// Paths that need a second thread, a full ring of 1 MiB, a socket, a neighbour, or a device that
 /// refuses. Other tests take them.
-const ELSEWHERE: [(&str, &str); 11] = [
+const ELSEWHERE: [(&str, &str); 12] = [
     ("delivered", "renewed"),
     ("broadcast", "closed_path"),
     ("alive", "dropped_unanswered"),
+    ("read_probe", "dropped_unanswered"),
     ("prepare", "passed_ring_full"),
     ("prepare", "passed_lost_race"),
     ("prepare", "dropped_unanswered"),
@@ -166,6 +168,12 @@ fn every_engine_agrees_on_every_way_through_the_programs() {
     corpus.group.dataplane.restore(&image);
     let dying = corpus.group.net.frame(2, ME, &question(2, view));
     corpus.receive(&dying.bytes());
+    let host = corpus.group.dataplane.host_mut();
+    host.fence();
+    // The four voters take turns, so replica 2 leads the next view.
+    host.arm(View(view + 1), false, OpNumber(last));
+    let last_probe = encoded(2, &probe_of(view + 1).into());
+    corpus.receive(&corpus.group.net.frame(2, ME, &last_probe).bytes());
     corpus.note();
 
     let all = Counters::NAMES.iter().copied();
@@ -368,15 +376,27 @@ fn messages(view: u64, last: u64) -> Vec<(u8, Vec<u8>)> {
     for sender in [0, 2, 4, ME, REPLICAS, 255] {
         messages.push((sender.min(REPLICAS), question(sender, view)));
     }
-    let mut long = question(2, view);
-    long.extend([0; 8]);
-    long[72] = 8;
-    sign(&mut long);
     messages.extend([
         (3, question(2, view)),
         (2, question(2, view + 5)),
         (2, question(2, view - 5)),
-        (2, long),
+        (2, with_body(question(2, view))),
+    ]);
+    // The primary's read probe, and one for each check.
+    let right = Message::ReadProbe(probe_of(view));
+    let for_process = ReadProbe {
+        bypasses_kernel: true,
+        ..probe_of(view)
+    };
+    messages.extend([
+        (leader, encoded(leader, &right)),
+        (leader, with_body(encoded(leader, &right))),
+        (leader, encoded(leader, &for_process.into())),
+        (leader, encoded_with(leader, GroupId(9), &KEY, &right)),
+        (leader, encoded(REPLICAS, &right)),
+        (3, encoded(leader, &right)),
+        (leader, encoded_with(leader, GROUP, &Key::UNKEYED, &right)),
+        (leader, encoded(leader, &probe_of(view + 5).into())),
     ]);
     // Receipts of a voter, and of the replica that becomes a learner.
     for sender in [0, REPLICAS - 1] {

@@ -194,7 +194,7 @@ fn other_kinds_of_messages_are_passed() {
     }
     let mut group = Group::backup(V4);
     let mut message = encoded(0, &Message::PreVote(PreVote { view: View(VIEW) }));
-    for kind in (0..=255).filter(|kind| ![3, 4, 24, 28, 37].contains(kind)) {
+    for kind in (0..=255).filter(|kind| ![3, 4, 24, 28, 37, 41].contains(kind)) {
         message[5] = kind;
         sign(&mut message);
         let frame = V4.frame(0, 1, &message).bytes();

@@ -35,6 +35,7 @@ mod objects;
 mod prepare;
 mod prepare_ok;
 mod races;
+mod read_probe;
 mod refused;
 mod requests;
 mod shadow;

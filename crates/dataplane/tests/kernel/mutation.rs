@@ -11,13 +11,14 @@ mod checks;
 /// how many of them the verifier doesn't need at most. Those test a bound again after an offset was
 /// computed again, or test a part before the whole. The builder doesn't see that they are needless,
 /// and the verifier does.
-const PROGRAMS: [(&str, usize, usize); 6] = [
+const PROGRAMS: [(&str, usize, usize); 7] = [
     ("dispatch", 1, 0),
     // The verifier takes longest for this one, above all if it finds nothing to refuse.
     ("prepare", 8, 8),
     ("slice", 8, 8),
     ("prepare_ok", 2, 1),
     ("alive", 2, 4),
+    ("read_probe", 2, 4),
     ("broadcast", 2, 4),
 ];
 

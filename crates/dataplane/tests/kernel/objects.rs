@@ -30,6 +30,7 @@ fn every_program_loads() {
             ("dispatch", xdp),
             ("prepare", programs.prepare),
             ("slice", programs.prepare),
+            ("read_probe", programs.prepare),
             ("prepare_ok", programs.prepare_ok),
             ("alive", programs.prepare_ok),
             ("broadcast", programs.broadcast),
@@ -96,7 +97,7 @@ fn objects_load_with_bpftool() {
         mount -t bpf bpf "$2" &&
         bpftool prog loadall "$1" "$2/programs" pinmaps "$2/maps" &&
         ls "$2/maps" &&
-        for name in dispatch prepare slice prepare_ok alive broadcast delivered order confirm lookup; do
+        for name in dispatch prepare slice read_probe prepare_ok alive broadcast delivered order confirm lookup; do
             bpftool --json prog show pinned "$2/programs/$name" || exit 1
         done"#;
     let run = Command::new("unshare")

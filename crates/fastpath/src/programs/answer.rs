@@ -1,5 +1,5 @@
 //! Turns a question in a packet into its answer, and sends it back to its source; for
-//! `prepare` and `alive`.
+//! `prepare`, `read_probe` and `alive`.
 
 use bpf_asm::lang::*;
 use electrode_wire::header::HEADER_BYTES;

@@ -5,7 +5,7 @@ use bpf_asm::lang::*;
 use electrode_wire::header::FLAG_KERNEL;
 
 use super::Jump;
-use super::header::{ALIVE, PREPARE, PREPARE_HELD, PREPARE_OK, SLICE, message};
+use super::header::{ALIVE, PREPARE, PREPARE_HELD, PREPARE_OK, READ_PROBE, SLICE, message};
 use super::helpers::{coarse_ktime_ns, continue_in};
 use super::ingress::{Ingress, is_for_this_host};
 use super::maps::{count, refuse, shared};
@@ -63,6 +63,10 @@ pub(super) fn dispatch<K: Ingress>(ctx: &mut Ctx<K>) -> u32 {
                 continue_in(ctx, build_time!(Jump::Confirm as u32));
             }
             continue_in(ctx, build_time!(Jump::PrepareOk as u32));
+        }
+        READ_PROBE => {
+            count(Counters::dispatch_read_probe);
+            continue_in(ctx, build_time!(Jump::ReadProbe as u32));
         }
         ALIVE => {
             cold_path();

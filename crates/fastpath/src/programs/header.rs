@@ -41,6 +41,8 @@ pub(super) const PREPARE_HELD: u8 = Kind::PrepareHeld as u8;
 pub(super) const SLICE: u8 = Kind::Slice as u8;
 pub(super) const ALIVE: u8 = Kind::Alive as u8;
 pub(super) const ALIVE_OK: u8 = Kind::AliveOk as u8;
+pub(super) const READ_PROBE: u8 = Kind::ReadProbe as u8;
+pub(super) const READ_PROBE_OK: u8 = Kind::ReadProbeOk as u8;
 
 /// The header's words, and the one that holds the check.
 pub(super) const HEADER_WORDS: usize = HEADER_BYTES / 8;

@@ -1,4 +1,4 @@
-//! The checks that the primary's programs make of every message: `prepare_ok` and `alive` take one
+//! The checks that `prepare_ok`, `alive` and `read_probe` make of every message: they take one
 //! that is a header alone, from another replica of the group.
 
 use bpf_asm::lang::*;

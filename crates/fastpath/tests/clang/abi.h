@@ -27,10 +27,11 @@ static u64 (*const ktime_coarse_ns)(void) = (void *)160;
 enum { FLAG_STORE = 1, FLAG_ANSWER = 2, FLAG_COUNT = 4, FLAG_OTHER_KEY = 8 };
 enum { WAKE_ON_QUORUM = 1, WAKE_ON_STORE = 2 };
 enum { MMAPABLE = 1 << 10 };
-enum { PROGRAM_PREPARE, PROGRAM_PREPARE_OK, PROGRAM_ALIVE, PROGRAM_SLICE, PROGRAM_CONFIRM, PROGRAM_LOOKUP };
+enum { PROGRAM_PREPARE, PROGRAM_PREPARE_OK, PROGRAM_ALIVE, PROGRAM_SLICE, PROGRAM_CONFIRM, PROGRAM_LOOKUP,
+       PROGRAM_READ_PROBE };
 enum { UNDECIDED = 4 };
 enum { MESSAGE_PREPARE = 3, MESSAGE_PREPARE_OK = 4, MESSAGE_ALIVE = 24, MESSAGE_ALIVE_OK = 25, MESSAGE_SLICE = 28 };
-enum { MESSAGE_PREPARE_HELD = 37, FLAG_RECEIPTS = 16 };
+enum { MESSAGE_PREPARE_HELD = 37, MESSAGE_READ_PROBE = 41, MESSAGE_READ_PROBE_OK = 42, FLAG_RECEIPTS = 16 };
 #define ACK_KIND(flags) ((flags) & FLAG_RECEIPTS ? MESSAGE_PREPARE_HELD : MESSAGE_PREPARE_OK)
 /* VERSION, the header's, is given to the compiler. */
 enum { FLAG_BROADCAST = 1, FLAG_KERNEL = 16, MAGIC = 0x54434c45 };
@@ -84,6 +85,7 @@ struct entry {
 /* In the order of src/counters.rs. */
 enum counter {
     dispatch_foreign, dispatch_other, dispatch_prepare, dispatch_slice, dispatch_prepare_ok, dispatch_alive,
+    dispatch_read_probe,
     dispatch_closed, delivered_renewed,
     prepare_stored, prepare_slice, prepare_acked, prepare_duplicate, prepare_fenced, prepare_group, prepare_newer,
     prepare_older_passed, prepare_gap, prepare_apart, prepare_slice_again, prepare_large, prepare_full, prepare_race, prepare_older,
@@ -93,6 +95,8 @@ enum counter {
     prepare_ok_older, prepare_ok_check, prepare_ok_index, prepare_ok_source, prepare_ok_malformed,
     alive_answered, alive_fenced, alive_group, alive_view, alive_silent, alive_starved, alive_dead, alive_check,
     alive_index, alive_source, alive_malformed, alive_unanswered,
+    read_probe_answered, read_probe_bypassed, read_probe_fenced, read_probe_group, read_probe_view, read_probe_dead,
+    read_probe_check, read_probe_index, read_probe_source, read_probe_malformed, read_probe_unanswered,
     broadcast_handled, broadcast_cloned, broadcast_clone_failed, broadcast_unresolved, broadcast_closed, broadcast_unfit,
     /* Those of `order`, `confirm` and `lookup` follow, which have no twin in C. */
     COUNTERS = broadcast_unfit + 1 + 21
@@ -148,7 +152,7 @@ struct {
 
 struct {
     INT(type, PROG_ARRAY);
-    INT(max_entries, 6);
+    INT(max_entries, 7);
     TYPE(key, u32);
     TYPE(value, u32);
 } programs SEC(".maps");

@@ -51,6 +51,11 @@ int dispatch(struct xdp_md *ctx) {
         tail_call(ctx, &programs, PROGRAM_PREPARE_OK);
         return XDP_PASS;
     }
+    if (kind == MESSAGE_READ_PROBE) {
+        add(dispatch_read_probe, 1);
+        tail_call(ctx, &programs, PROGRAM_READ_PROBE);
+        return XDP_PASS;
+    }
     if (UNLIKELY(kind == MESSAGE_ALIVE)) {
         add(dispatch_alive, 1);
         tail_call(ctx, &programs, PROGRAM_ALIVE);

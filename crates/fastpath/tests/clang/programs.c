@@ -12,4 +12,5 @@
 #include "dispatch.h"
 #include "prepare.h"
 #include "prepare_ok.h"
+#include "read_probe.h"
 #include "slice.h"

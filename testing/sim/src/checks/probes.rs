@@ -2,8 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use electrode_vr::message::ReadProbeOk;
-use electrode_vr::{ClientId, Members, Message, RequestNumber, View};
+use electrode_vr::message::{ReadProbe, ReadProbeOk};
+use electrode_vr::{ClientId, Members, Message, Nonce, RequestNumber, Status, View};
 
 use super::{Rule, Verdict};
 
@@ -32,6 +32,12 @@ pub(crate) struct Probes {
     replies: u64,
     /// The place of each backup's last reply in each view, among all replies.
     last_replies: HashMap<(View, usize), u64>,
+    /// The place of each probe among all probes, by its first transmission.
+    probes: HashMap<(View, Nonce), usize>,
+    /// For each view and backup, the number of probes until its last fence; the maximum while it is armed.
+    armed_until: HashMap<(View, usize), usize>,
+    /// How many replies kernels have sent.
+    pub(crate) by_kernels: u64,
     /// How many reads were answered after a probe.
     pub(crate) confirmed: u64,
 }
@@ -46,12 +52,24 @@ impl Probes {
         self.arrivals.entry((view, read)).or_insert(arrival);
     }
 
-    /// A message leaves a replica or its kernel. `may_confirm` says whether that may confirm a view.
+    /// A backup's programs are armed for this view.
+    pub(super) fn armed(&mut self, node: usize, view: View) {
+        self.armed_until.insert((view, node), usize::MAX);
+    }
+
+    /// A replica's programs were armed for this view, and are fenced now.
+    pub(super) fn fenced(&mut self, node: usize, view: View) {
+        if let Some(until) = self.armed_until.get_mut(&(view, node)) {
+            *until = self.probes.len();
+        }
+    }
+
+    /// A message leaves the user space of a replica with this status and view.
     pub(super) fn sent(
         &mut self,
         node: usize,
         message: &Message,
-        may_confirm: impl FnOnce(View) -> bool,
+        state: (Status, View),
     ) -> Verdict {
         match message {
             Message::Prepare(prepare) => {
@@ -59,19 +77,47 @@ impl Probes {
                 self.ordered
                     .extend(reads.map(|entry| (entry.client, entry.request)));
             }
+            Message::ReadProbe(probe) => {
+                let place = self.probes.len();
+                self.probes
+                    .entry((probe.view, probe.number))
+                    .or_insert(place);
+            }
             Message::ReadProbeOk(ReadProbeOk(probe)) => {
-                if !may_confirm(probe.view) {
+                if state != (Status::Normal, probe.view) {
                     return Err(format!(
-                        "replica {node} confirms view {}, whose backup it isn't",
+                        "replica {node} confirms view {}, but is {state:?}",
                         probe.view
                     ));
                 }
-                self.replies += 1;
-                self.last_replies.insert((probe.view, node), self.replies);
+                self.note_reply(node, probe.view);
             }
             _ => {}
         }
         Ok(())
+    }
+
+    /// A program's reply leaves. The program may have stood still, so the fence may have come since its probe was sent.
+    pub(super) fn kernel_replied(&mut self, node: usize, probe: ReadProbe) -> Verdict {
+        let place = self.probes.get(&(probe.view, probe.number));
+        let armed_until = self.armed_until.get(&(probe.view, node));
+        if place
+            .zip(armed_until)
+            .is_none_or(|(place, until)| place >= until)
+        {
+            return Err(format!(
+                "the kernel of replica {node} confirms view {}, and wasn't armed for it since the probe was sent",
+                probe.view
+            ));
+        }
+        self.by_kernels += 1;
+        self.note_reply(node, probe.view);
+        Ok(())
+    }
+
+    fn note_reply(&mut self, node: usize, view: View) {
+        self.replies += 1;
+        self.last_replies.insert((view, node), self.replies);
     }
 
     /// The primary of `view` answers a read in a later step than that of its arrival.

@@ -466,12 +466,18 @@ impl World {
             let keys = self.keys().chain([Key::UNKEYED]);
             let mut read = keys.map(|key| decode(datagram.payload, &key));
             let (envelope, packet) = read.find_map(Result::ok).or_else(|| {
-                // `alive` may verify by the other key and sign with half of its own. The receiver drops that.
+                // `alive` and `read_probe` may verify by the other key and sign with half of its own. The receiver drops that.
                 let read = self
                     .torn_keys()
                     .find_map(|key| decode(datagram.payload, &key).ok());
                 read.filter(|(_, it)| {
-                    matches!(it, Packet::Message(electrode_vr::Message::AliveOk(_)))
+                    matches!(
+                        it,
+                        Packet::Message(
+                            electrode_vr::Message::AliveOk(_)
+                                | electrode_vr::Message::ReadProbeOk(_)
+                        )
+                    )
                 })
             })?;
             let right = datagram.source == own && usize::from(envelope.sender) == node;

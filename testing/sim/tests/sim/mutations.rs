@@ -130,6 +130,8 @@ fn run_seed(seed: u64, rule: Option<Rule>, programs: &Rc<Programs>) -> Option<Fa
             | Rule::ProbeQuorum
             | Rule::ProbeConfirmedByVoters
             | Rule::ProbeOfOwnView
+            | Rule::KernelConfirmsWhileArmed
+            | Rule::KernelConfirmsOwnView
             | Rule::ProbeRepeated
             | Rule::RepeatedProbeReachesProcess
             | Rule::ReadAfterInherited,

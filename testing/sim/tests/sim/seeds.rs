@@ -215,6 +215,11 @@ fn survive_all_kinds_of_faults(seeds: u64) {
         ("groups of five", sum(|it| (it.replicas == 5).into()), 100),
         ("groups of seven", sum(|it| (it.replicas == 7).into()), 30),
         ("reads", sum(|it| it.reads), 50_000),
+        (
+            "probes that kernels confirmed",
+            sum(|report| report.probes_by_kernels),
+            30_000,
+        ),
         ("power cuts", sum(|it| it.power_cuts), 5),
         ("disks that failed", disk_failures, 5),
         ("damaged logs", sum(|it| it.damaged_logs), 5),
@@ -346,8 +351,9 @@ fn a_seed_reproduces_its_run_exactly() {
 fn rbpf_and_the_interpreter_make_the_same_history_of_a_seed() {
     let programs = programs();
     let mut stored = 0;
+    let mut probes = 0;
     for seed in 0..4 {
-        let plan = Plan::of(seed, 40, Acceleration::All);
+        let plan = Plan::of(seed, 40, Acceleration::All).in_usual_setup();
         let [one, two] = [Engine::Whole, Engine::Rbpf].map(|engine| {
             run(&plan.clone().on(engine), &programs)
                 .unwrap_or_else(|failure| panic!("{engine:?}: {failure}"))
@@ -355,7 +361,9 @@ fn rbpf_and_the_interpreter_make_the_same_history_of_a_seed() {
         let of = |report: &Report| format!("{report:?}");
         assert_eq!(of(&one), of(&two), "seed {seed}");
         stored += one.stored;
+        probes += one.probes_by_kernels;
     }
+    assert!(probes > 0, "programs confirmed no probe");
     assert!(stored > 80, "programs stored only {stored} ops");
 }
 

@@ -154,16 +154,16 @@ fn replicas_with_and_without_it_have_the_same_digests_and_read_each_others_check
     let client = electrode::typed::Client::<Book<MIXED>>::connect(group.config()).unwrap();
     let client = client.with_deadline(TIMEOUT);
     electrode::store::block_on(client.execute(600_000)).unwrap();
-    // Reads go through the log, and a checkpoint follows 16,384 ops.
+    // A checkpoint follows 16,384 ops.
     let has_checkpoint = |index| {
         let files = std::fs::read_dir(group.state_dir(index).join("log")).unwrap();
         let mut names = files.flatten().map(|file| file.file_name());
         names.any(|name| name.to_string_lossy().starts_with("checkpoint-"))
     };
     wait_until(|| {
-        let queries: Vec<_> = (0..2048).map(|_| client.query(())).collect();
-        for query in queries {
-            electrode::store::block_on(query).unwrap();
+        let writes: Vec<_> = (0..2048).map(|_| client.execute(0)).collect();
+        for write in writes {
+            electrode::store::block_on(write).unwrap();
         }
         has_checkpoint(0) && has_checkpoint(1)
     });
