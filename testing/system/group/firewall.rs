@@ -186,8 +186,10 @@ fn a_stopped_backups_kernel_acknowledges_until_an_input_rule_forbids_it() {
             backup.unwrap().acked
         };
         // A stall of the machine may close the path just before the stop, or cause a gap after it.
-        let acknowledges = (0..5).any(|_| {
-            group.resume(stopped);
+        let acknowledges = (0..5).any(|attempt| {
+            if attempt > 0 {
+                group.resume(stopped);
+            }
             group.expect_kernel_commits(20);
             group.pause(stopped);
             thread::sleep(SECOND);
@@ -241,7 +243,11 @@ fn rules_against_a_client_apply(hook: &str) {
         let answered = || kernel(&group.expect_status(primary), program, "answered");
         let before = answered();
         group.poll("replies of the kernel", || {
-            assert!((0..30).all(|_| is_answered(&client, program, patience())));
+            for _ in 0..30 {
+                assert!(is_answered(&client, program, patience()));
+                // Only a primary that sleeps delegates, and a client on its CPU may never let it.
+                thread::sleep(Duration::from_millis(2));
+            }
             (answered() > before + 10).then_some(())
         });
         let _rule = DropRule::add(host, chain, peer);

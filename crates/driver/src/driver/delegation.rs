@@ -32,6 +32,8 @@ pub(super) struct Delegating {
     open: Option<(OpNumber, Time)>,
     pub(super) admitted: AdmittedClients,
     losses: Losses,
+    /// The backups that get no copy of the kernel's Prepares. User space sends them each op that it takes over.
+    uncopied: Vec<ReplicaId>,
     /// The datagrams that the network stack had refused to send before the last delegation.
     refused_sends: u64,
     /// The read that the core is being given, if its result is to be cached, and its client.
@@ -198,7 +200,7 @@ impl Driver<'_> {
         until
     }
 
-    /// The backup to which the kernel can address a Prepare, if its copies reach all the others.
+    /// The backup to which the kernel can address a Prepare, if its copies reach a quorum.
     fn carrier_for_kernel<Y: System>(&mut self, system: &mut Y) -> Option<ReplicaId> {
         let copies =
             self.copies.by_kernel() && !self.copies.on_trial() && self.door.paths_are_full();
@@ -211,10 +213,11 @@ impl Driver<'_> {
         {
             return None;
         }
-        self.plain.clear();
-        system
-            .carrier(SMALL, &mut self.plain)
-            .filter(|_| self.plain.is_empty())
+        let uncopied = &mut self.delegation.uncopied;
+        uncopied.clear();
+        let carrier = system.carrier(SMALL, uncopied)?;
+        let host = system.host()?;
+        host.has_quorum_without(uncopied).then_some(carrier)
     }
 
     /// Ends the delegation, if one is open, and gives the core the ops that the kernel ordered (R12).
@@ -278,7 +281,12 @@ impl Driver<'_> {
                 None => since,
             };
             self.commit = self.commit.max(prepare.commit);
-            self.copies.expect(self.door.others().len() - 1);
+            let uncopied = &self.delegation.uncopied;
+            self.copies
+                .expect(self.door.others().len() - 1 - uncopied.len());
+            if !uncopied.is_empty() {
+                system.send(&mut self.door, 0, &prepare.clone().into(), uncopied);
+            }
             self.counts.requests += 1;
             let event = FastPathEvent::Ordered {
                 prepare,

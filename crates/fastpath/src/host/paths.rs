@@ -27,6 +27,15 @@ impl<M: Memory> Host<M> {
         self.closed_paths & 1 << to.0 == 0
     }
 
+    /// Whether the acknowledgements of the other voters complete a quorum slot.
+    #[must_use]
+    pub fn has_quorum_without(&self, absent: &[ReplicaId]) -> bool {
+        let members = self.identity.members;
+        let is_present = |backup: &ReplicaId| members.is_voter(*backup) && !absent.contains(backup);
+        let (quorum, _) = self.quorum();
+        members.others().filter(is_present).count() >= quorum as usize
+    }
+
     /// The backup to which one packet is sent, so that `broadcast` copies it to the others. Those that
     /// get no copy are appended to `plain`. None: there is no such backup, and nothing is appended.
     #[inline]

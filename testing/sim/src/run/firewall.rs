@@ -57,6 +57,7 @@ pub fn run_firewall(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failur
         world.pause(backup, world.now + 2 * (OBEYED_IN + OBSERVED));
         run_for(world, OBEYED_IN)?;
         demand_count(world, backup, "prepare acked")?;
+        demand_count(world, PRIMARY, "confirm answered")?;
         apply(world, backup, Chain::Input, Host::Replica(PRIMARY))?;
         run_for(world, OBSERVED)
     })
