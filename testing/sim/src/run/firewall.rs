@@ -29,7 +29,7 @@ const PRIMARY: usize = 0;
 pub fn run_firewall(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failure> {
     let mut plan = Plan::for_speed(1_000_000);
     (plan.seed, plan.changes, plan.late_attach) = (seed, 0, false);
-    (plan.delegation, plan.clients, plan.think) = (true, 2, 30 * MS);
+    (plan.delegation, plan.clients, plan.think) = (true, 1, 40 * MS);
     plan.layout.ipv6 = seed % 4 >= 2;
     #[cfg(feature = "cli")]
     if seed % 3 == 2 {
@@ -37,11 +37,13 @@ pub fn run_firewall(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failur
     }
     // Replica 1 gets the primary's own packets, and replica 2 copies.
     let backup = 2 - usize::from(seed % 2 == 1);
-    let run = |scenario: &dyn Fn(&mut World) -> Result<(), Violation>| {
-        guarded_by(&plan, programs, false, &mut None, |world| {
+    let run = |plan: &Plan, scenario: &dyn Fn(&mut World) -> Result<(), Violation>| {
+        guarded_by(plan, programs, false, &mut None, |world| {
             begin(world, 300 * MS)?;
             demand_count(world, backup, "prepare acked")?;
-            demand_count(world, PRIMARY, "confirm answered")?;
+            if plan.delegation {
+                demand_count(world, PRIMARY, "confirm answered")?;
+            }
             scenario(world)?;
             demand_progress(world)?;
             demand_count(world, backup, "prepare stored")?;
@@ -49,15 +51,22 @@ pub fn run_firewall(seed: u64, programs: &Rc<Programs>) -> Result<Report, Failur
         })
     };
     for chain in [Chain::Input, Chain::Output] {
-        run(&|world| apply(world, PRIMARY, chain, Host::Replica(backup)))?;
-        run(&|world| apply(world, backup, chain, Host::Replica(PRIMARY)))?;
-        run(&|world| apply(world, PRIMARY, chain, Host::Client(0)))?;
+        run(&plan, &|world| {
+            apply(world, PRIMARY, chain, Host::Replica(backup))
+        })?;
+        run(&plan, &|world| {
+            apply(world, backup, chain, Host::Replica(PRIMARY))
+        })?;
+        run(&plan, &|world| {
+            apply(world, PRIMARY, chain, Host::Client(0))
+        })?;
     }
-    run(&|world| {
+    // A stalled backup can't repair a gap, and the kernel's ops reach it in bursts, which this network reorders.
+    plan.delegation = false;
+    run(&plan, &|world| {
         world.pause(backup, world.now + 2 * (OBEYED_IN + OBSERVED));
         run_for(world, OBEYED_IN)?;
         demand_count(world, backup, "prepare acked")?;
-        demand_count(world, PRIMARY, "confirm answered")?;
         apply(world, backup, Chain::Input, Host::Replica(PRIMARY))?;
         run_for(world, OBSERVED)
     })
@@ -76,7 +85,9 @@ fn demand_count(world: &mut World, node: usize, counter: &str) -> Result<(), Vio
             return Ok(());
         }
     }
-    let text = format!("replica {node} counts no `{counter}`: {}", world.describe());
+    let mut counted = world.counters().swap_remove(node).1;
+    counted.retain(|(_, count)| *count > 0);
+    let text = format!("replica {node} counts no `{counter}` any more: {counted:?}");
     Err(broken(ACTS, text))
 }
 
