@@ -83,9 +83,14 @@ fn a_transaction_that_dumps_most_of_the_data_is_refused_also_at_its_replay() {
     }
     let mut group = alone(&["--memory-limit-mib=256"]);
     write(&group, ("RPUSH", 1), 1900..1901, 165);
-    let mut transaction = redis::pipe();
-    transaction.atomic().cmd("DUMP").arg("RPUSH0").del("RPUSH0");
-    let error = transaction.exec(&mut connect(&group, 0)).unwrap_err();
+    let mut connection = connect(&group, 0);
+    for words in [&["MULTI"][..], &["DUMP", "RPUSH0"], &["DEL", "RPUSH0"]] {
+        redis::cmd(words[0])
+            .arg(&words[1..])
+            .exec(&mut connection)
+            .unwrap();
+    }
+    let error = redis::cmd("EXEC").exec(&mut connection).unwrap_err();
     assert!(
         error.to_string().contains("no room for the reply"),
         "{error}"

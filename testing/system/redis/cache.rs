@@ -104,7 +104,11 @@ fn a_policy_without_any_limit_is_refused() {
         ("allkeys-mru", "expected one of noeviction, allkeys-lru"),
         ("allkeys-lru --memory-limit-mib 0", "needs --quota-mib"),
     ] {
-        let line = format!("replica --index 0 --maxmemory-policy {flags}");
+        let state_dir = group.state_dir(0);
+        let line = format!(
+            "replica --index 0 --state-dir {} --maxmemory-policy {flags}",
+            state_dir.display()
+        );
         let output = group.run(&line.split(' ').collect::<Vec<_>>());
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(

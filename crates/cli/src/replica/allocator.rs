@@ -79,6 +79,14 @@ pub(super) fn return_freed_memory() -> io::Result<()> {
     Ok(())
 }
 
+/// Lets both threads do their part now, instead of at the end of the period.
+pub(super) fn release_early() {
+    IS_DUE.store(true, Ordering::Relaxed);
+    if let Some(purger) = PURGER.get() {
+        purger.unpark();
+    }
+}
+
 /// Sets whether the process keeps its free pages for reuse. When that ends, they are returned at once.
 pub(super) fn keep_free_memory(keeps: bool) {
     if KEEPS.load(Ordering::Relaxed) != keeps {

@@ -343,7 +343,12 @@ impl LocalClient for Port {
         let interest = self.server.poll(&mut replica, &mut self.sockets);
         self.defragmenter.poll(&self.machine, replica.clock);
         #[cfg(feature = "mimalloc")]
-        super::allocator::keep_free_memory(self.defragmenter.keeps_free_memory());
+        {
+            super::allocator::keep_free_memory(self.defragmenter.keeps_free_memory());
+            if self.defragmenter.take_excess() {
+                super::allocator::release_early();
+            }
+        }
         if let Some(settings) = self.machine.stored_settings() {
             self.reserve.check(settings.memory_limit.unwrap_or(0));
         }

@@ -112,6 +112,8 @@ pub struct Defragmenter {
     /// A pass drops the records of an earlier eviction policy.
     policy: Option<Policy>,
     keeps_free_memory: bool,
+    /// Whether a check has found the process above its memory limit, and nobody has taken that yet.
+    has_excess: bool,
     /// The earliest time at which free memory may be kept.
     returns_memory_until: Time,
 }
@@ -158,6 +160,9 @@ impl Defragmenter {
             footprint: store.allocated_bytes(),
         };
         self.next_check = now.plus(PERIOD);
+        self.has_excess = store
+            .memory_limit()
+            .is_some_and(|limit| sizes.resident > limit);
         if self.policy.replace(store.policy()) != Some(store.policy()) {
             self.known = Sizes::default();
         }
@@ -202,6 +207,12 @@ impl Defragmenter {
     #[must_use]
     pub fn keeps_free_memory(&self) -> bool {
         self.keeps_free_memory
+    }
+
+    /// Whether the allocator should return its free pages now. Above the limit, a second's worth of them could fill the
+    /// container. It is true once for each check.
+    pub fn take_excess(&mut self) -> bool {
+        std::mem::take(&mut self.has_excess)
     }
 
     /// Checks need none, since heartbeats wake a replica.
