@@ -6,7 +6,7 @@ use super::edit;
 use super::numbers::span_of_string;
 use super::{Call, Done, Failure, family};
 use crate::data::keyspace::Keyspace;
-use crate::data::value::{CHUNK, Chunked, Text, Value};
+use crate::data::value::{Bytes, CHUNK, Chunked, Text, Value};
 use crate::level;
 
 family! { Bitmap:
@@ -248,8 +248,8 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     call.check_replacing(space, target, length as u64)?;
     call.spend_bytes(length * values.len())?;
     let is_and = name == b"and";
-    let combined = |range: Range<usize>| {
-        let mut result = vec![if is_and { 0xff } else { 0 }; range.len()];
+    let write = |range: Range<usize>, result: &mut [u8]| {
+        result.fill(if is_and { 0xff } else { 0 });
         for value in &values {
             let mut start = 0;
             for chunk in value.chunks(range.start..range.end.min(value.len())) {
@@ -260,16 +260,19 @@ fn bitop(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
                 result[start..].fill(0);
             }
         }
-        result
     };
     if length == 0 {
         space.remove(target);
     } else if length <= call.max_string() {
-        space.put(target, Value::String(combined(0..length).into()), 0);
+        let result = Bytes::filled_by(length, |result| write(0..length, result));
+        space.put(target, Value::String(result), 0);
     } else {
         let mut result = Chunked::default();
+        let mut buffer = vec![0; CHUNK];
         for start in (0..length).step_by(CHUNK) {
-            result.write(start, &combined(start..length.min(start + CHUNK)));
+            let chunk = &mut buffer[..CHUNK.min(length - start)];
+            write(start..start + chunk.len(), chunk);
+            result.write(start, chunk);
         }
         space.put(target, Value::Chunked(result), 0);
     }

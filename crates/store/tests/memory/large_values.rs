@@ -117,7 +117,14 @@ fn complaint(kv: &Kv, call: &[String]) -> Option<String> {
     let is_whole =
         !is_refusal(&result) || copy.value(b"other").is_some() || call.contains(&"other".into());
     let stored = copy.footprint().saturating_sub(kv.footprint()) as usize;
-    let is_bounded = taken <= ALLOWED + 2 * result.len() + stored;
+    // The ceiling lets BITOP's result exist beside the string that it replaces, but no second copy of it.
+    let replaces = call[0] == "bitop" && !is_refusal(&result);
+    let replaced = if replaces {
+        kv.used_bytes() as usize
+    } else {
+        0
+    };
+    let is_bounded = taken <= ALLOWED + 2 * result.len() + stored + replaced;
     (!is_whole || !is_bounded).then(|| format!("{:.80} took {} MiB", call.join(" "), taken >> 20))
 }
 

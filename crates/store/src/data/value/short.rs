@@ -117,6 +117,21 @@ impl ShortBytes {
         ShortBytes(Form::Chunk(Arc::from_header_and_slice(checksum, bytes)))
     }
 
+    /// A string of this length that `fill` writes over zeros. A long one is written in its own allocation, so it never
+    /// exists twice.
+    pub(crate) fn filled_by(length: usize, fill: impl FnOnce(&mut [u8])) -> ShortBytes {
+        if length < LONG {
+            let short = &mut [0; LONG][..length];
+            fill(short);
+            return ShortBytes::from(&*short);
+        }
+        let mut long = Arc::from_header_and_iter(Header::new(0), std::iter::repeat_n(0, length));
+        let own = Arc::get_mut(&mut long).expect("it is new");
+        fill(&mut own.slice);
+        own.header.checksum = XxHash3_64::oneshot(&own.slice);
+        ShortBytes(Form::Long(long))
+    }
+
     /// Takes other bytes. It keeps its allocation if they are as long, and no clone shares it.
     #[inline]
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
