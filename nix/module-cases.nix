@@ -247,6 +247,7 @@ in
           resp-users = "/etc/100%/users";
           watchdog-seconds = 30;
         };
+        maxmemoryPolicy = "allkeys-lru";
       }
     );
     # The shortest configuration that serves other machines.
@@ -317,6 +318,7 @@ in
         readLeases = true;
         kernelWrites = false;
         kernelReads = false;
+        memoryLimitMiB = 0;
         stateDirectory = "electrode/locks";
         application = "kv";
       }

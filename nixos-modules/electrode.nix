@@ -440,10 +440,12 @@ in
     };
 
     memoryLimitMiB = lib.mkOption {
-      type = lib.types.nullOr (lib.types.ints.between 256 4294967295);
+      type = lib.types.nullOr (
+        lib.types.either (lib.types.enum [ 0 ]) (lib.types.ints.between 256 4294967295)
+      );
       default = null;
       example = 4096;
-      description = "The limit of the replica's memory, in MiB; the process can exceed it by up to a third for a moment. A changed value applies to the whole group. null: the command's default.";
+      description = "The limit of the replica's memory, in MiB; the process can exceed it by up to a third for a moment. A changed value applies to the whole group. 0: no limit. null: three quarters of the smallest voter's memory.";
     };
 
     maxmemoryPolicy = lib.mkOption {
@@ -612,8 +614,8 @@ in
           cfg.maxmemoryPolicy == null
           || cfg.maxmemoryPolicy == "noeviction"
           || cfg.quotaMiB != null
-          || cfg.memoryLimitMiB != null;
-        message = "services.electrode.maxmemoryPolicy: eviction needs quotaMiB or memoryLimitMiB; set one, or remove the option.";
+          || cfg.memoryLimitMiB != 0;
+        message = "services.electrode.maxmemoryPolicy: eviction needs a limit; set quotaMiB, or remove memoryLimitMiB = 0.";
       }
     ]
     ++ map reachable (present cfg.replicas)
