@@ -63,6 +63,7 @@ fn is_running(pid: u32) -> bool {
 
 /// Sends a signal to a process that the test has started.
 fn signal(pid: u32, signal: nix::sys::signal::Signal) {
+    assert_ne!(pid, 0, "that would signal the tests' own process group");
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid.cast_signed()), signal).unwrap();
 }
 

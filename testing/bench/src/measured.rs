@@ -70,7 +70,11 @@ impl Measured {
             }
         }
         let mut measured = Measured {
-            watch: Watch::start(network.observer.clone(), group.addresses.clone())?,
+            watch: Watch::start(
+                network.observer.clone(),
+                group.addresses.clone(),
+                group.key(0),
+            )?,
             group,
             network,
         };

@@ -65,7 +65,7 @@ impl<'a> Testbed<'a> {
         let all: Vec<Host> = replicas.iter().chain(&clients).cloned().collect();
         let network = Network::new(all, PORT, segment.seed)?;
         let group = Replicas::new(&lab, &replicas, &observer, plan, segment.kind)?;
-        let watch = Watch::start(observer, group.addresses.clone())?;
+        let watch = Watch::start(observer, group.addresses.clone(), None)?;
         let (hosts, addresses) = (clients, &group.addresses);
         let mut clients = Clients::connect(&hosts, addresses, plan.rate, segment.seed)?;
         if plan.large_values {

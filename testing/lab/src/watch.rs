@@ -9,10 +9,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+
 use electrode_client::datagrams::Datagrams;
 use electrode_local::Host;
 use electrode_replica::{StatusReport, query};
 use electrode_vr::View;
+use electrode_wire::ClientKey;
 use serde::Serialize;
 
 /// Time between two questions to the replicas.
@@ -233,8 +235,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts to observe these replicas from this host.
-    pub fn start(host: Host, replicas: Vec<SocketAddr>) -> Result<Watch> {
+    /// Starts to observe these replicas from this host. A group that encrypts shows its digests only with a key.
+    pub fn start(host: Host, replicas: Vec<SocketAddr>, key: Option<ClientKey>) -> Result<Watch> {
         let seen = Arc::new(Mutex::new(Seen::new(replicas.len())));
         let stop = Arc::new(AtomicBool::new(false));
         let (shared, stopped) = (Arc::clone(&seen), Arc::clone(&stop));
@@ -243,7 +245,7 @@ impl Watch {
             host.enter()?;
             drop(host);
             let first = replicas.first().ok_or_else(|| anyhow!("no replicas"))?;
-            let mut socket = Datagrams::towards(*first)?;
+            let mut socket = Datagrams::towards(*first)?.with_status_key(key);
             while !stopped.load(Ordering::Relaxed) {
                 let begun = Instant::now();
                 query::exchange(

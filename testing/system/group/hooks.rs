@@ -322,7 +322,7 @@ fn a_named_tunnel_gets_no_programs() {
         &group.hosts[0],
         "ip tuntap add tun0 mode tun; ip link set tun0 up",
     );
-    let launch = launch(timeout_factor()).accelerate("all");
+    let launch = group.launch(0).clone().accelerate("all");
     *group.launch_mut(0) = launch.with(&["--interface", "tun0"]);
     let group = Group::of(group);
     // Release 0.3.0 starts with these flags.

@@ -198,6 +198,7 @@ fn spawn_returns_with_the_programs_or_with_their_error() {
         let replica = Replica::builder(electrode_store::Null::default())
             .config(group.config())
             .index(0)
+            .insecure(true)
             .state_dir(group.state_dir(0))
             .accelerate(Accelerate::Only(Accelerate::ALL))
             .interface(interface);

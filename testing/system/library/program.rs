@@ -148,7 +148,8 @@ fn a_builder_that_lacks_something_says_what() {
     assert!(words(replica(&group, 0).group_key_file("nowhere")).contains("nowhere"));
     // 192.0.2.0/24 belongs to no host (RFC 5737).
     let elsewhere = Config::parse("f 0\nreplica 192.0.2.1:51510", "there").unwrap();
-    let error = replica(&group, 0).group(elsewhere).spawn().unwrap_err();
+    let elsewhere = replica(&group, 0).group(elsewhere).insecure(true);
+    let error = elsewhere.spawn().unwrap_err();
     assert!(matches!(error, RunError::Replica(_)));
     assert!(
         error

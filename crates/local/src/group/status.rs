@@ -56,7 +56,8 @@ impl Group {
     }
 
     /// The group key of a replica: that of its flag, of its credentials, or beside the configuration.
-    fn key(&self, replica: usize) -> Option<ClientKey> {
+    #[must_use]
+    pub fn key(&self, replica: usize) -> Option<ClientKey> {
         let launch = self.launch(replica);
         let words = launch.arguments.iter().flat_map(|word| word.splitn(2, '='));
         let named = words.skip_while(|word| *word != "--group-key-file").nth(1);

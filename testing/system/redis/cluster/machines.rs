@@ -151,7 +151,7 @@ impl Machines {
             .unwrap();
         let answers = ask_group(
             &config.resolve().unwrap(),
-            electrode_replica::key_files::status_key(&config).as_ref(),
+            self.lab.key(0).as_ref(),
             std::time::Duration::from_millis(300),
         );
         answers
