@@ -37,10 +37,8 @@ fn a_group_in_memory_mode_survives_a_stop_of_all_and_may_come_back_in_disk_mode(
 
     stop_all(&mut group);
     for replica in 0..3 {
-        group
-            .launch_mut(replica)
-            .arguments
-            .extend(DISK.iter().map(ToString::to_string));
+        let arguments = &mut group.launch_mut(replica).arguments;
+        arguments.retain(|flag| flag != "--durability=memory");
     }
     for _ in 0..2 {
         start_all(&mut group);
