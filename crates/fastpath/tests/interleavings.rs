@@ -331,8 +331,8 @@ fn slices_are_stored_in_order_and_the_last_one_is_answered() {
 #[test]
 fn slices_that_come_again_tear_no_acknowledged_prepare() {
     let mut stored = [0, 0];
-    let step = if electrode_testkit::is_full() { 1 } else { 7 };
-    for (last_points, first_points) in (0..900).step_by(step).map(|at| (at / 30, at % 30)) {
+    let step = if electrode_testkit::is_full() { 1 } else { 3 };
+    for (last_points, first_points) in (0..1024).step_by(step).map(|at| (at / 32, at % 32)) {
         for first_begins in [false, true] {
             let (harness, mut host) = backup();
             let machine = harness.machine();
