@@ -7,6 +7,7 @@
 //! ```
 //! Rules apply from left to right, and the last one that concerns a command decides.
 
+mod parts;
 mod rules;
 mod text;
 
@@ -18,7 +19,7 @@ use electrode_store::commands::{matches, pattern_option};
 use sha2::{Digest, Sha256};
 
 pub use rules::{category, prepared};
-pub(crate) use {rules::hashed, text::digest_of, text::hex};
+pub(crate) use {parts::PartDigests, rules::hashed, text::digest_of, text::hex};
 
 /// The user of a connection that hasn't said who it is.
 pub const DEFAULT_USER: &str = "default";

@@ -1,7 +1,7 @@
-//! An edit of the users file changes only the users whose lines it has changed. So it doesn't undo what commands have
-//! done to the others, such as the replacement of a leaked password.
+//! An edit of the users file changes only what it has changed in the file: a user's passwords, permissions, or `on`. So it
+//! doesn't undo what commands have done to the rest, such as the replacement of a leaked password.
 //!
-//! For that the state keeps a digest of each line of the last file. Their sum is that file's digest, which shows whether
+//! For that the state keeps digests of each line of the last file. The lines' sum is that file's digest, which shows whether
 //! they are current: a shard's copy of the catalog doesn't include them.
 
 use std::collections::BTreeMap;
@@ -11,41 +11,54 @@ use electrode_store::settings::USERS;
 
 use super::USERS_FILE;
 use super::request::{State, last_given};
-use super::users::{install, put};
-use crate::acl::{Users, digest_of};
+use super::users::{install, line, put};
+use crate::acl::{PartDigests, User, Users, digest_of};
 
-/// The field with each user's name and the digest of its line, separated by spaces.
+/// The field with each user's name and the four digests of its [`Line`], separated by spaces.
 const FIELD: &str = "given user digests";
 
-/// The digests of a file's lines, by the users' names.
-struct Lines(BTreeMap<String, u64>);
+/// The digests of a line of the file.
+struct Line {
+    whole: u64,
+    parts: PartDigests,
+}
+
+/// A file's lines, by the users' names.
+struct Lines(BTreeMap<String, Line>);
 
 impl Lines {
     fn of(users: &Users) -> Lines {
-        let lines = users.iter();
-        Lines(
-            lines
-                .map(|user| (user.name().to_owned(), digest_of(&user.line())))
-                .collect(),
-        )
+        let line = |user: &User| {
+            let (whole, parts) = (digest_of(&user.line()), user.part_digests());
+            (user.name().to_owned(), Line { whole, parts })
+        };
+        Lines(users.iter().map(line).collect())
     }
 
     fn parse(text: &str) -> Lines {
+        let line = |[name, whole, switch, passwords, permissions]: &[&str; 5]| {
+            let parts = PartDigests {
+                switch: switch.parse().ok()?,
+                passwords: passwords.parse().ok()?,
+                permissions: permissions.parse().ok()?,
+            };
+            let whole = whole.parse().ok()?;
+            Some(((*name).to_owned(), Line { whole, parts }))
+        };
         let words = Vec::from_iter(text.split(' '));
-        let pairs = words.as_chunks().0.iter();
-        Lines(
-            pairs
-                .filter_map(|[name, digest]| Some(((*name).to_owned(), digest.parse().ok()?)))
-                .collect(),
-        )
+        Lines(words.as_chunks().0.iter().filter_map(line).collect())
     }
 
     fn text(&self) -> String {
-        let pairs = self
-            .0
-            .iter()
-            .map(|(name, digest)| format!("{name} {digest}"));
-        Vec::from_iter(pairs).join(" ")
+        let lines = self.0.iter().map(|(name, Line { whole, parts })| {
+            let PartDigests {
+                switch,
+                passwords,
+                permissions,
+            } = parts;
+            format!("{name} {whole} {switch} {passwords} {permissions}")
+        });
+        Vec::from_iter(lines).join(" ")
     }
 
     /// Those of the last file that the group has taken, if the state has them. Before any file, the users are the default.
@@ -56,7 +69,8 @@ impl Lines {
         };
         let stored = Lines::parse(&field(FIELD).unwrap_or_default());
         let is_current = |lines: &Lines| {
-            let sum = lines.0.values().copied().fold(0, u64::wrapping_add);
+            let digests = lines.0.values().map(|line| line.whole);
+            let sum = digests.fold(0, u64::wrapping_add);
             sum.to_string() == given
         };
         [stored, default].into_iter().find(is_current)
@@ -84,12 +98,28 @@ pub(super) fn apply(state: &mut State<'_>, users: &Users) {
         return install(state, users);
     };
     for user in users.iter() {
-        let line = user.line();
-        if last.remove(user.name()) != Some(digest_of(&line)) {
-            put(state, user.name().as_bytes(), Some(&line));
+        let new = match last.remove(user.name()) {
+            Some(before) if before.whole == digest_of(&user.line()) => None,
+            Some(before) => edited(state, user, before.parts),
+            None => Some(user.clone()),
+        };
+        if let Some(new) = new {
+            put(state, user.name().as_bytes(), Some(&new.line()));
         }
     }
     for name in last.keys() {
         put(state, name.as_bytes(), None);
     }
+}
+
+/// The group's user after an edit of its line. One that a command has deleted returns only with other passwords.
+fn edited(state: &mut State<'_>, user: &User, before: PartDigests) -> Option<User> {
+    let name = user.name().as_bytes();
+    let stored = Users::of_lines(line(state, name).iter().map(String::as_bytes));
+    let Some(stored) = stored.get(name) else {
+        return (user.part_digests().passwords != before.passwords).then(|| user.clone());
+    };
+    let mut stored = User::clone(stored);
+    stored.take_edit(user, before);
+    Some(stored)
 }

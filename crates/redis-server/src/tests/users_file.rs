@@ -1,4 +1,4 @@
-//! Edits of the users file and commands, in any order, beside a model: each changes only the users that it names.
+//! Edits of the users file and commands, in any order, beside a model: each changes only what it names.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,11 +13,13 @@ use super::lab::Lab;
 use super::permissions::acl;
 use crate::{Files, Machine, Settings, Workers};
 
-/// The passwords, by the users' numbers.
-type Model = BTreeMap<u8, usize>;
+/// Each user's password and key pattern, by the users' numbers.
+type Model = BTreeMap<u8, [usize; 2]>;
 
 fn users(model: &Model) -> Users {
-    let line = |(user, password)| format!("user u{user} on >p{password}\n");
+    let line = |(user, [password, keys]): (_, &[usize; 2])| {
+        format!("user u{user} on >p{password} ~k{keys}\n")
+    };
     Users::parse(&model.iter().map(line).collect::<String>()).unwrap()
 }
 
@@ -36,8 +38,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn an_edit_changes_only_the_users_that_it_changed(steps: Vec<(bool, bool, u8)>) {
-        let mut model = Model::from([(0, 0), (1, 0)]);
+    fn an_edit_changes_only_what_it_changed_in_the_file(steps: Vec<(bool, u8, u8)>) {
+        let mut model = Model::from([(0, [0, 0]), (1, [0, 0])]);
         let file = Rc::new(File(RefCell::new(model.clone())));
         let settings = Settings {
             users: users(&model),
@@ -52,24 +54,32 @@ proptest! {
             lab.admin(&["config", "report", replica, "0 1 2", &users(&model).text()]);
         }
         lab.wait(1000);
-        for (password, (is_edit, removes, user)) in (1..).zip(steps.into_iter().take(20)) {
-            let user = user % 4;
-            let change = |model: &mut Model| {
-                if removes { model.remove(&user) } else { model.insert(user, password) }
+        for (new, (is_edit, action, user)) in (1..).zip(steps.into_iter().take(20)) {
+            // The parts are the password and the keys. None removes the user.
+            let (user, part) = (user % 3, [Some(0), Some(1), Some(1), None][usize::from(action % 4)]);
+            let change = |model: &mut Model| match part {
+                Some(part) => model.entry(user).or_insert([new; 2])[part] = new,
+                None => _ = model.remove(&user),
             };
             if is_edit {
-                if change(&mut file.0.borrow_mut()).is_some() || !removes {
-                    change(&mut model);
+                let before = file.0.borrow().get(&user).copied();
+                change(&mut file.0.borrow_mut());
+                match (before, file.0.borrow().get(&user)) {
+                    (Some(_), _) if model.contains_key(&user) => change(&mut model),
+                    (Some(_), Some(_)) if part == Some(1) => {}
+                    (_, Some(line)) => _ = model.insert(user, *line),
+                    (_, None) => {}
                 }
                 lab.server.reload();
             } else {
                 change(&mut model);
                 let name = format!("u{user}");
-                if removes {
-                    acl(&mut lab, &["deluser", &name]);
+                if let Some([_, keys]) = model.get(&user) {
+                    let hash = users(&model).get(name.as_bytes()).unwrap().password_hashes().next();
+                    let (hash, keys) = (format!("#{}", hash.unwrap()), format!("~k{keys}"));
+                    acl(&mut lab, &["setuser", &name, "on", "resetpass", &hash, "resetkeys", &keys]);
                 } else {
-                    let rule = users(&model).get(name.as_bytes()).unwrap().password_hashes().next();
-                    acl(&mut lab, &["setuser", &name, "on", "resetpass", &format!("#{}", rule.unwrap())]);
+                    acl(&mut lab, &["deluser", &name]);
                 }
             }
             lab.wait(1000);
