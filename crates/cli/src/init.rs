@@ -1,10 +1,12 @@
 //! `electrode init`: writes the files of a group that lets nobody in without a secret.
 
+#[cfg(feature = "tls")]
+mod certificate;
 mod next_steps;
 
 use std::fs;
 use std::io::Write as _;
-use std::net::Ipv6Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -20,6 +22,9 @@ use crate::output::{conclude, print};
 
 /// The replicas' port, unless an address names another.
 const PORT: u16 = 51510;
+
+/// The Redis port of a machine's first replica.
+const RESP_PORT: u16 = 6379;
 
 const USERS: &str = "resp-users";
 const TLS: &str = "resp-tls.pem";
@@ -84,12 +89,35 @@ fn group_of(addresses: &[String]) -> Result<Config> {
         ensure!(is_word(address), "{address:?}: expected HOST or HOST:PORT");
         lines += &format!("replica {}\n", with_port(address));
     }
-    let config = Config::parse(&(lines + "encrypt\n"), "address")?;
-    config
-        .warnings
-        .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
-    Ok(config)
+    Ok(Config::parse(&(lines + "encrypt\n"), "address")?)
+}
+
+/// Refuses addresses at which the replicas can't reach each other. Names may be meant for other machines.
+fn check_addresses(config: &Config) -> Result<()> {
+    let mut first: Option<IpAddr> = None;
+    for replica in &config.replicas {
+        ensure!(
+            replica.port != RESP_PORT,
+            "{replica}: that is the port for Redis clients, and replicas need their own: leave it out for {PORT}"
+        );
+        let Ok(ip) = replica.host.parse::<IpAddr>() else {
+            continue;
+        };
+        ensure!(
+            !ip.is_unspecified() && !ip.is_multicast(),
+            "{ip}: give the address at which the other replicas reach that machine"
+        );
+        let first = *first.get_or_insert(ip);
+        ensure!(
+            ip.is_ipv4() == first.is_ipv4(),
+            "{first} and {ip}: give IPv4 addresses for all replicas, or IPv6 addresses for all"
+        );
+        ensure!(
+            ip.is_loopback() == first.is_loopback(),
+            "{first} and {ip}: give loopback addresses for all replicas, or for none"
+        );
+    }
+    Ok(())
 }
 
 fn new_group(
@@ -104,6 +132,12 @@ fn new_group(
         file.display()
     );
     let config = group_of(addresses)?;
+    check_addresses(&config)?;
+    if config.f == 0 {
+        eprintln!("warning: a group of fewer than three replicas survives no failure");
+    }
+    let directory = file.with_file_name("");
+    fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     let mut report = key(file)?;
     let users = file.with_file_name(USERS);
     report += &keep_or_create(&users, || {
@@ -111,7 +145,7 @@ fn new_group(
     })?;
     crate::users::read_users(&users)?;
     #[cfg(feature = "tls")]
-    report.push_str(&certificate(file, &config)?);
+    report.push_str(&certificate::provide(file, &config)?);
     // The configuration comes last, so that the same command completes an interrupted run.
     let lines = config
         .replicas
@@ -139,31 +173,6 @@ fn key(config: &Path) -> Result<String> {
     let report = keep_or_create(&file, || Ok(secret()? + "\n"))?;
     read_group_keys(&file).with_context(|| format!("the group key file {}", file.display()))?;
     Ok(report)
-}
-
-/// A self-signed certificate for all replicas' hosts. It doesn't expire, since clients trust it directly.
-#[cfg(feature = "tls")]
-fn certificate(file: &Path, config: &Config) -> Result<String> {
-    let public = file.with_file_name(CERTIFICATE);
-    let mut report = String::new();
-    let make = || {
-        let hosts = config.replicas.iter().map(|replica| replica.host.clone());
-        let hosts = std::collections::BTreeSet::from_iter(
-            hosts.chain(["localhost".into(), "127.0.0.1".into()]),
-        );
-        let mut parameters = rcgen::CertificateParams::new(Vec::from_iter(hosts))?;
-        parameters
-            .distinguished_name
-            .push(rcgen::DnType::CommonName, "electrode");
-        parameters.is_ca = rcgen::IsCa::ExplicitNoCa;
-        let key = rcgen::KeyPair::generate()?;
-        let certificate = parameters.self_signed(&key)?.pem();
-        create(&public, &certificate, PUBLIC)?;
-        report = format!("wrote {}\n", public.display());
-        Ok(certificate + &key.serialize_pem())
-    };
-    let private = keep_or_create(&file.with_file_name(TLS), make)?;
-    Ok(private + &report)
 }
 
 /// Adds the key and the line `encrypt` to an existing configuration.

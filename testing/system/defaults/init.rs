@@ -43,8 +43,19 @@ fn no_secret_is_overwritten_or_readable_by_others() {
     assert!(printed(&run_in(path, &["init", "other"])).contains("lists other replicas"));
     // An interrupted run has no configuration yet.
     fs::remove_file(path.join("config.txt")).unwrap();
-    assert!(run_in(path, &words).status.success());
+    let again = run_in(path, &words);
+    assert!(
+        again.status.success() && again.stderr.is_empty(),
+        "{again:?}"
+    );
     assert_eq!(files(path), first);
+    // The operator corrects a mistyped address.
+    fs::remove_file(path.join("config.txt")).unwrap();
+    let corrected = run_in(
+        path,
+        &["init", "db-0.example", "2001:db8::1", "2001:db8::3"],
+    );
+    assert!(printed(&corrected).contains("doesn't name 2001:db8::3, so"));
 }
 
 #[test]
@@ -83,6 +94,10 @@ fn wrong_addresses_leave_no_file() {
         &["a b"],
         &["a#b"],
         &["redis://a"],
+        &["a:6379"],
+        &["0.0.0.0"],
+        &["10.0.0.1", "127.0.0.1"],
+        &["10.0.0.1", "b", "2001:db8::1"],
     ] {
         let output = run_in(directory.path(), &[&["init"], addresses].concat());
         assert_eq!(output.status.code(), Some(1), "{output:?}");

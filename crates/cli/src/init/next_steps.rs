@@ -5,11 +5,8 @@ use std::path::Path;
 
 use electrode::Config;
 
-use super::{CERTIFICATE, TLS, USERS};
+use super::{CERTIFICATE, RESP_PORT, TLS, USERS};
 use crate::output::quoted;
-
-/// The Redis port of a machine's first replica.
-const RESP_PORT: usize = 6379;
 
 /// `file` is the configuration file of `config`.
 pub(super) fn of(file: &Path, config: &Config) -> String {
@@ -30,7 +27,7 @@ pub(super) fn of(file: &Path, config: &Config) -> String {
         let host = &replica.host;
         let earlier = &config.replicas[..index];
         let is_local = host == "localhost" || host.starts_with("127.") || host == "::1";
-        let port = RESP_PORT
+        let port = usize::from(RESP_PORT)
             + earlier
                 .iter()
                 .filter(|other| is_local || other.host == *host)
