@@ -128,10 +128,12 @@ pub fn with_machines(
     let mut text = String::from(if file.encrypt { "encrypt\n" } else { "" });
     text.extend(replicas.iter().map(|it| format!("replica {it}\n")));
     let (name, count) = (&cluster.name, cluster.shards.len());
-    Config::parse(
-        &format!("{text}cluster {name}\nshards {count}\n"),
-        &file.file,
-    )
+    let text = format!("{text}cluster {name}\nshards {count}\n");
+    Ok(Config {
+        key_file: file.key_file.clone(),
+        directory: file.directory.clone(),
+        ..Config::parse(&text, &file.file)?
+    })
 }
 
 /// The configuration of one shard on the machine with this state directory; `None` without a line `shards`.
