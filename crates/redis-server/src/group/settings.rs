@@ -140,6 +140,10 @@ impl Own {
                 || has_events
                 || is_first && context.standing.leads)
         {
+            // A state that is catching up may have values that the group has replaced.
+            if context.standing.is_catching_up && !self.has_compared {
+                return;
+            }
             // Whichever replica leads has to store the first settings.
             let is_done = context.standing.level < level::SETTINGS || !is_first;
             self.reported = is_done.then_some((replica.epoch.number, store.settings_version()));

@@ -213,6 +213,7 @@ fn an_older_edit_overrides_no_command_and_a_second_command_waits() {
     signal(first.process.0.id(), Signal::SIGCONT);
     first.expect_end(1, "");
 
+    wait_until("the retirement", || !machines.has_shard(0, 2));
     machines.restart(0);
     machines
         .lab
