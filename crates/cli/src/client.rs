@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use argh::FromArgs;
 use electrode::store::{Store, StoreError};
-use electrode::{Client as Session, RequestError};
+use electrode::{Client as Session, Config, RequestError};
 use electrode_store::cluster::SlotMap;
 use electrode_store::{KvOp, KvResult};
 
-use crate::arguments::{Time, USAGE};
+use crate::arguments::{Time, USAGE, config_path};
 use crate::connect::{connect, key_for};
 use answer::Answer;
 pub(crate) use answer::{Printer, merge};
@@ -119,13 +119,23 @@ pub(crate) fn run(arguments: Client) -> ExitCode {
         Err(problem) => problem,
     };
     let unknown = writes && matches!(&problem, Problem::Request(error) if error.outcome_unknown());
-    let words = match &problem {
+    let mut words = match &problem {
         // A read changes nothing, so its outcome is never unknown.
         Problem::Request(RequestError::DeadlineUnknown { waited_ms }) if !writes => {
             format!("no reply within {waited_ms} ms")
         }
         problem => problem.to_string(),
     };
+    // A replica ignores what it can't decrypt.
+    let is_silent = matches!(
+        problem,
+        Problem::Request(RequestError::DeadlineUnknown { .. } | RequestError::NotSent { .. })
+    );
+    let encrypts =
+        || Config::load(config_path(arguments.config.clone())).is_ok_and(|config| config.encrypt);
+    if is_silent && encrypts() {
+        words += ". Is the group running, with this key?";
+    }
     printer.problem(&words, unknown);
     ExitCode::from(match problem {
         Problem::Usage(_) | Problem::Request(RequestError::TooLarge { .. }) => USAGE,

@@ -39,7 +39,9 @@ impl GroupKey {
 #[non_exhaustive]
 pub enum EncryptionError {
     /// No key was given.
-    #[error("the configuration says `encrypt`, which needs a key, and none was given")]
+    #[error(
+        "the configuration says `encrypt`, which needs a key, and none was given: put the group's file group-key beside it, readable for this user"
+    )]
     NoKey,
     /// The program was built without the feature `encryption`.
     #[error("the configuration says `encrypt`: build this program with the feature `encryption`")]

@@ -136,7 +136,8 @@ pub fn with_unresolved(mut answers: Vec<Answer>, resolver: &Resolver) -> Vec<Ans
     for index in resolver.unresolved() {
         if answers.iter().all(|answer| answer.index != index) {
             let name = resolver.config().replicas[index].to_string();
-            answers.push(Answer::new(index, &name, Err(UNRESOLVED.to_owned())));
+            let why = format!("{UNRESOLVED}; a new group's replicas reply only once all names do");
+            answers.push(Answer::new(index, &name, Err(why)));
         }
     }
     answers.sort_by_key(|answer| answer.index);

@@ -175,7 +175,7 @@ fn details(index: usize, report: &StatusReport) -> Vec<String> {
         ));
     }
     if report.needs_key {
-        lines.push("shows more only with its key: run as a user who can read group-key, or give --group-key-file".into());
+        lines.push("shows more only with its key: group-key is missing, unreadable or another group's; --group-key-file names another file".into());
         return lines;
     }
     if let Some(reason) = &report.reason {

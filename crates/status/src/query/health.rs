@@ -32,6 +32,8 @@ pub struct Health {
     loss: Option<(u8, String)>,
     /// The absent voters that a majority waits for after a power cut.
     awaited: Vec<u8>,
+    /// Whether replicas replied, and none of them has been in a group yet.
+    is_new: bool,
 }
 
 impl Health {
@@ -71,6 +73,7 @@ impl Health {
                 .map(|report| report.index)
                 .collect(),
             several_groups: groups.len() > 1,
+            is_new: !reports.is_empty() && reports.iter().all(|report| report.status == "starting"),
             stalled_disks: (normal.iter().filter(|report| report.disk_stalled))
                 .map(|report| report.index)
                 .collect(),
@@ -209,6 +212,7 @@ impl fmt::Display for Health {
             "the group can't serve: {reachable} of {replicas} answered, {normal} normal in one view, "
         )?;
         match self.primaries.as_slice() {
+            _ if self.is_new => write!(f, "and a new group needs all {replicas}"),
             _ if *normal < quorum => write!(f, "{quorum} are needed"),
             [] => write!(f, "its primary is not among them"),
             [primary] => write!(
