@@ -213,7 +213,7 @@ fn a_group_switches_it_on_and_rotates_its_key_under_load() {
         "kernel",
     ]);
     assert_eq!(clear.status.code(), Some(3), "{clear:?}");
-    let status = done(&group.run(&["status"]));
+    let status = done(&group.run_as_operator(&["status"]));
     assert!(status.contains("cleartext"), "{status}");
     restart(&mut group, 0);
     assert_eq!(modes(&group), ["optional", "required", "required"]);

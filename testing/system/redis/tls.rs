@@ -328,6 +328,7 @@ fn a_bad_certificate_ends_the_start_with_the_reason() {
                 "127.0.0.1:0",
             ])
             .args(["--resp-tls", text(&path)])
+            .args(["--state-dir", text(&path.with_extension("state"))])
             .output()
             .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
