@@ -33,6 +33,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use electrode_fastpath::abi::PATH_CLOSED;
+use electrode_fastpath::host::Word;
 use electrode_vr::{OpNumber, Status};
 
 use crate::checks::{Rule, Violation};
@@ -658,7 +660,10 @@ impl CaughtUp {
             let op = world.process(node).map(|it| it.core().snapshot().op);
             // A replica that comes back with its disk may take some time to hear of later views.
             let follows = view(node) == Some(present);
-            if world.leader() == Some(node) {
+            // The path from a primary that was down opens at the next probe. `run_firewall` checks that it does.
+            let path = (world.process(node).zip(world.leader()))
+                .map(|(process, leader)| process.equipment.card.peek(Word::Path(leader)));
+            if path == Some(PATH_CLOSED) || world.leader() == Some(node) {
                 // A primary's kernel stores no op, and it may be a backup again at the end.
                 *seen = None;
             } else if let (None, Some(op)) = (&seen, op.filter(|op| *op >= last && follows)) {
