@@ -1,5 +1,5 @@
-# Open groups in memory mode, with the default options of the fast path, on the virtual devices of servers and pods. Replica 0 is at one end of a
-# link, and both others share the other end, in a network namespace.
+# Open groups in memory mode, with the default options of the fast path, on the virtual devices of servers and pods.
+# Replica 0 is at one end of a link, and both others share the other end, in a network namespace.
 start_all()
 machine.wait_for_unit("multi-user.target")
 # NixOS has no such list, and loads a module when it is needed.

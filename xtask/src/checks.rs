@@ -62,22 +62,23 @@ pub(crate) fn documentation() -> Result<()> {
     run(&[&doc[..], &["--profile", "ci"], FEATURES, &strict].concat())
 }
 
-/// A program that depends on `electrode` compiles no C, no Redis commands and no simulator.
+/// A program that depends on `electrode` compiles no Redis commands and no simulator, and C only for encryption.
 fn embedders() -> Result<()> {
+    let others = ["electrode-redis-", "electrode-store ", "electrode-sim "];
+    embedders_lack(&[], &others)?;
+    embedders_lack(&["--no-default-features"], &["cc "])
+}
+
+fn embedders_lack(features: &[&str], unwanted: &[&str]) -> Result<()> {
     let mut tree = cargo();
     tree.args(["tree", "--package", "electrode", "--edges", "normal,build"]);
+    tree.args(features);
     let output = tree.args(["--prefix=none", "--format={p} {f}"]).output()?;
     let listed = String::from_utf8_lossy(&output.stdout);
     if !listed.contains("electrode-vr ") {
         bail!("cargo tree: {}", String::from_utf8_lossy(&output.stderr));
     }
     for line in listed.lines() {
-        let unwanted = [
-            "cc ",
-            "electrode-redis-",
-            "electrode-store ",
-            "electrode-sim ",
-        ];
         if unwanted.iter().any(|name| line.starts_with(name)) {
             bail!("embedders would compile {line}; see `cargo tree -p electrode -e features`");
         }

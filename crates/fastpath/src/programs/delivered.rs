@@ -16,8 +16,11 @@ use crate::counters::Counters;
 /// The number of bytes that the socket keeps: every datagram stays whole.
 pub const KEEP: u32 = u32::MAX;
 
+/// The packet, the offset, the destination, and the header from which the offset counts.
+type LoadArguments<'a> = (&'a Ctx<SocketFilter>, u32, &'a mut [u8], u32);
+
 /// A socket filter's packet starts at the UDP header, and only this helper reads before that.
-const LOAD_RELATIVE: KernelFunction<(&Ctx<SocketFilter>, u32, &mut [u8], u32), i64> =
+const LOAD_RELATIVE: KernelFunction<LoadArguments<'_>, i64> =
     KernelFunction::helper(SKB_LOAD_BYTES_RELATIVE);
 /// `BPF_HDR_START_NET`: offsets count from the IP header.
 const FROM_IP_HEADER: u32 = 1;
