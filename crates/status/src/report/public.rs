@@ -39,6 +39,9 @@ impl StatusReport {
                 may_lose_link: self.accelerated.may_lose_link,
                 ..Accelerated::default()
             },
+            // The `backup` and `export` of 0.6.0 ask without their key, and would miss the last writes.
+            app: self.app,
+            op: self.op,
             // Without these a group that needs an operator would look healthy.
             divergence: self.divergence,
             lost_writes: (self.lost_writes)
