@@ -295,6 +295,7 @@ in
     );
     ipv6 = service {
       index = 1;
+      memoryLimitMiB = 0;
       insecure = true;
       replicas =
         map
@@ -318,7 +319,6 @@ in
         readLeases = true;
         kernelWrites = false;
         kernelReads = false;
-        memoryLimitMiB = 0;
         stateDirectory = "electrode/locks";
         application = "kv";
       }

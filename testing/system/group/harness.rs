@@ -255,7 +255,8 @@ impl Group {
     /// every live backup stored nearly all, and the primary's program counted acks. There may be
     /// other load at the same time.
     ///
-    /// A backup that has just started or was stalled catches up in user space, so one of a few rounds has to hold.
+    /// A backup that has just started or was stalled catches up in user space, and a path opens only at the next probe.
+    /// So one of a few rounds has to hold.
     #[track_caller]
     pub(crate) fn expect_kernel_commits(&self, ops: u64) {
         self.expect_kernel_share(ops, 90);
@@ -264,7 +265,10 @@ impl Group {
     /// The same for so many percent of the ops.
     #[track_caller]
     pub(crate) fn expect_kernel_share(&self, ops: u64, percent: u64) {
-        let miss = |_| self.kernel_miss(ops, percent);
+        let miss = |round| {
+            std::thread::sleep(round * Duration::from_millis(100));
+            self.kernel_miss(ops, percent)
+        };
         let misses: Vec<String> = (0..5).map_while(miss).collect();
         assert!(misses.len() < 5, "{misses:#?}\n{}", self.describe());
     }

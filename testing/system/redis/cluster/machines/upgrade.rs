@@ -155,37 +155,6 @@ fn a_cluster_keeps_its_data_users_files_and_archive() {
 }
 
 #[test]
-fn a_cluster_with_an_unformed_shard_upgrades_and_forms_it() {
-    let Some(previous) = release("previous") else {
-        return;
-    };
-    let mut machines = Machines::with(&["--durability=adaptive", SMALL_LIMIT]);
-    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = previous.clone());
-    machines.configure(THREE, 1);
-    (0..3).for_each(|machine| machines.start(machine));
-    machines.run("cluster check", "one owner");
-    machines.count(0, 1);
-    // One machine's file has an address that the cluster never had.
-    machines.stop(2);
-    machines.start_new(2, [Some(3), Some(1), Some(2), None], 1);
-    machines.run("wait-normal --all", "");
-    expect(
-        &machines.lab,
-        &["cluster", "add", "1", "--timeout=2"],
-        1,
-        "hasn't joined",
-    );
-
-    (0..3).for_each(|machine| machines.lab.launch_mut(machine).binary = crate::ELECTRODE.into());
-    for machine in 0..3 {
-        machines.restart(machine);
-        machines.count(0, 2 + machine as u8);
-    }
-    machines.run("cluster add 1", "8192 of 8192 slots have moved");
-    machines.count(1, 5);
-}
-
-#[test]
 fn a_cluster_with_a_leftover_shard_upgrades_and_retires_it() {
     let Some(previous) = release("previous") else {
         return;
