@@ -235,14 +235,17 @@ impl World {
     /// Pauses a whole machine, and runs the others meanwhile. Its clock stands still, as that of a KVM guest often does,
     /// and it resumes cut off from the other replicas.
     pub(crate) fn freeze(&mut self, node: usize, length: u64) {
-        let end = self.now + length;
-        let frozen_at = self.machines[node].clock.at(self.now);
+        let (start, end) = (self.now, self.now + length);
+        let before = self.machines[node].clock;
         self.isolate(node);
         self.pause(node, end + 1);
         self.run_until(end);
         self.fault(Some(node), || "its clock stood still".to_owned());
         let clock = &mut self.machines[node].clock;
-        clock.offset -= clock.at(end) - frozen_at;
+        // A machine that was rebooted meanwhile has a new clock.
+        if clock.offset == before.offset {
+            clock.offset -= before.at(end) - before.at(start);
+        }
     }
 
     fn attach(&mut self, node: usize, attached: bool) {
