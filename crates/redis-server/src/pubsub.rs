@@ -15,7 +15,7 @@ mod waiters;
 use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_store::Kv;
-use electrode_store::watch::{Event, Wanted, class_of};
+use electrode_store::watch::{Attempt, Event, Wanted, class_of};
 use electrode_vr::Time;
 use electrode_vr::rules::{Rule, kept};
 
@@ -139,8 +139,8 @@ impl Hub {
                 self.tracking.invalidate_all(&mut self.clients);
                 self.waiters.flushed(db);
             }
-            Event::Notice { bytes, is_empty } => {
-                return self.on_notice(Notice::decode(&bytes)?, is_empty, now);
+            Event::Notice { bytes, attempt } => {
+                return self.on_notice(Notice::decode(&bytes)?, attempt, now);
             }
             Event::Read { notice, keys } => {
                 let own = Notice::decode(&notice).filter(|it| it.server == self.peers.own)?;
@@ -192,7 +192,7 @@ impl Hub {
         }
     }
 
-    fn on_notice(&mut self, notice: Notice, is_empty: bool, now: Time) -> Option<(u64, u64)> {
+    fn on_notice(&mut self, notice: Notice, attempt: Attempt, now: Time) -> Option<(u64, u64)> {
         let server = notice.server;
         let is_own = server == self.peers.own;
         if !is_own && let Some(earlier) = self.peers.heard(&notice, now) {
@@ -207,10 +207,12 @@ impl Hub {
                     db,
                     keys,
                     needs,
-                } if is_empty => {
+                } if attempt == Attempt::Empty => {
                     self.waiters
                         .add(Who { server, client }, is_own, (db, keys, needs));
                 }
+                // A client that waits already may wait on. Otherwise its server cancels its place.
+                Item::Take { .. } if attempt == Attempt::WrongType => {}
                 Item::Take { client, .. } | Item::Cancel { client } => {
                     self.waiters.remove(Who { server, client });
                     // A cancellation that was sent again may follow the client's next command.

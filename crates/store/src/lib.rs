@@ -36,7 +36,7 @@ pub use data::defrag::Pass as Defragmentation;
 pub use electrode_store_api::{
     Compare, KvOp, KvResult, KvTxn, TxnResult, answer, error_kind, kv, level, pipeline, slot,
 };
-pub use exec::batch::{Mark, Stage, finds_nothing};
+pub use exec::batch::{Mark, Stage, attempt_of};
 pub use exec::eviction::Policy;
 pub use exec::listing::{Write, op_before};
 pub use exec::machine::Kv;

@@ -51,8 +51,8 @@ pub enum Event {
     Notice {
         /// The notice.
         bytes: Vec<u8>,
-        /// Whether the unit's blocking command found no element.
-        is_empty: bool,
+        /// What the unit's blocking command has found.
+        attempt: Attempt,
     },
     /// A script has read these keys, and its unit had a notice.
     Read {
@@ -70,6 +70,17 @@ pub enum Event {
     },
     /// The replica has jumped to a later state, and nobody knows what happened in between.
     Missed,
+}
+
+/// The result of one execution of a blocking command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// It has found no element.
+    Empty,
+    /// A key has another type.
+    WrongType,
+    /// It has an element, or another error.
+    Done,
 }
 
 /// What a watcher wants to know just now.
@@ -223,11 +234,11 @@ impl Events {
     }
 
     /// A unit with a notice was executed.
-    pub(crate) fn notice(&mut self, bytes: &[u8], is_empty: bool) {
+    pub(crate) fn notice(&mut self, bytes: &[u8], attempt: Attempt) {
         if self.wanted.notices {
             self.wanted = Wanted::ALL;
             let bytes = bytes.to_vec();
-            self.list.push(Event::Notice { bytes, is_empty });
+            self.list.push(Event::Notice { bytes, attempt });
         }
     }
 

@@ -4,9 +4,9 @@
 //! (`hub::Waiters`). A client without a place in the queues polls instead.
 
 use electrode_store::answer::{Answer, Answers};
+use electrode_store::attempt_of;
 use electrode_store::command::{Command, Flags, Group};
-use electrode_store::error_kind::ErrorKind;
-use electrode_store::finds_nothing;
+use electrode_store::watch::Attempt;
 use electrode_vr::Time;
 
 use super::{Connection, Purpose, Step};
@@ -187,7 +187,7 @@ impl Connection {
             return self.stop_waiting(service, true);
         };
         // A key of another type ends no wait, unless one of the keys is ready.
-        let first = Answers::new(answers).next();
+        let attempt = attempt_of(&self.request.unit(&[]), answers);
         let wanted = match blocked.needs {
             Needs::List => "list",
             Needs::SortedSet => "zset",
@@ -197,13 +197,12 @@ impl Connection {
             let found = service.machine.store().describe(self.db, key);
             found.is_some_and(|(type_name, _)| type_name == wanted)
         };
-        let is_other_type = matches!(first, Some(Answer::Error(text)) if ErrorKind::of(text) == ErrorKind::WrongType)
-            && blocked.tried.is_some()
-            && blocked.needs != Needs::GroupEntry
-            && !blocked.keys.iter().any(is_ready);
-        if !is_other_type && !finds_nothing(&self.request.unit(&[]), answers) {
+        let keeps_place = attempt == Attempt::WrongType && blocked.tried.is_some();
+        let waits_on =
+            keeps_place && blocked.needs != Needs::GroupEntry && !blocked.keys.iter().any(is_ready);
+        if !waits_on && attempt != Attempt::Empty {
             self.say_answers(service, answers);
-            return self.stop_waiting(service, false);
+            return self.stop_waiting(service, keeps_place);
         }
         if blocked.needs == Needs::Entry {
             blocked.go_on_from(answers);

@@ -329,7 +329,7 @@ fn a_list_of_all_subscriptions_includes_the_changes_that_are_under_way() {
             items,
         }
         .encode(),
-        is_empty: true,
+        attempt: electrode_store::watch::Attempt::Empty,
     };
     let mut lab = Lab::new("");
     let [coming, leaving] = [lab.connect(), lab.connect()];

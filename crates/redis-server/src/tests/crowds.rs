@@ -34,7 +34,7 @@ fn pass_record(from: &mut Hub, to: &mut Hub) -> usize {
     to.on_event(
         Event::Notice {
             bytes,
-            is_empty: true,
+            attempt: electrode_store::watch::Attempt::Empty,
         },
         Time(0),
     );

@@ -21,9 +21,11 @@ use crate::batch::{
 use crate::commands::{Access, is_due};
 use crate::data::keyspace::{INTERNAL, Keyspace};
 use crate::data::tree::Purpose;
+use crate::error_kind::ErrorKind;
 use crate::level;
 use crate::lookups::Lookups;
 use crate::stopwatch::Stopwatch;
+use crate::watch::Attempt;
 use prefetch::prefetch;
 use runner::Runner;
 
@@ -132,8 +134,8 @@ impl Kv {
                 && commands as usize == unit.commands.len()
                 && !unit.notice.is_empty()
             {
-                let is_empty = finds_nothing(&unit, answers);
-                self.space.events.notice(unit.notice, is_empty);
+                let attempt = attempt_of(&unit, answers);
+                self.space.events.notice(unit.notice, attempt);
             }
             self.space.set_importing(false);
             chains::note(&mut self.space, &unit, Some(outcome));
@@ -334,16 +336,20 @@ fn is_unchanged(space: &Keyspace, unit: &Unit<'_>) -> bool {
     })
 }
 
-/// Whether the answer to a unit's blocking command says that there is no element.
+/// What the answer to a unit's blocking command says.
 #[must_use]
-pub fn finds_nothing(unit: &Unit<'_>, answers: &[u8]) -> bool {
+pub fn attempt_of(unit: &Unit<'_>, answers: &[u8]) -> Attempt {
+    let is_xread = || {
+        let (mut commands, mut words) = (unit.commands, Words::new());
+        commands.next_into(&mut words) && words[0].eq_ignore_ascii_case(b"xread")
+    };
     match Answers::new(answers).next() {
-        Some(Answer::Null | Answer::NullArray) => true,
+        Some(Answer::Null | Answer::NullArray) => Attempt::Empty,
         // XREAD gives a table. In place of one it says where to go on.
-        Some(Answer::Array(_)) => {
-            let (mut commands, mut words) = (unit.commands, Words::new());
-            commands.next_into(&mut words) && words[0].eq_ignore_ascii_case(b"xread")
+        Some(Answer::Array(_)) if is_xread() => Attempt::Empty,
+        Some(Answer::Error(text)) if ErrorKind::of(text) == ErrorKind::WrongType => {
+            Attempt::WrongType
         }
-        _ => false,
+        _ => Attempt::Done,
     }
 }
