@@ -134,7 +134,12 @@ fn progress(stream: &Stream, name: &[u8], call: &mut Call<'_>) -> Done {
     } else {
         let read = stream.entries_read(name);
         let exact = read.filter(|_| added > 0 && !stream.has_gap_from(last));
-        let lag = exact.or_else(|| stream.added_up_to(last));
+        // Valkey estimates nothing across a deleted entry, even the first one.
+        let is_before_deleted = call.level() >= level::SAFE_DEFAULTS
+            && stream.len() > 0
+            && last != Id::MIN
+            && last < stream.head().deleted;
+        let lag = exact.or_else(|| stream.added_up_to(last).filter(|_| !is_before_deleted));
         let lag = lag.map(|read| i128::from(added) - i128::from(read));
         (
             read.map_or(Answer::Null, number),
