@@ -7,6 +7,7 @@
 //! ```
 //! Rules apply from left to right, and the last one that concerns a command decides.
 
+mod denial;
 mod parts;
 mod rules;
 mod text;
@@ -18,6 +19,7 @@ use electrode_store::command::{Access, Categories, Command, Flags};
 use electrode_store::commands::{matches, pattern_option};
 use sha2::{Digest, Sha256};
 
+pub use denial::Denial;
 pub use rules::{category, prepared};
 pub(crate) use {parts::PartDigests, rules::hashed, text::digest_of};
 
@@ -238,6 +240,14 @@ impl User {
 
     /// Whether the user may run a command with these words; if not, the error.
     pub fn permit(&self, command: &Command, words: &[&[u8]]) -> Result<(), String> {
+        (self.check(command, words)).map_err(|denial| denial.error(&self.name))
+    }
+
+    /// The same with the permission that the user lacks.
+    ///
+    /// # Errors
+    /// The first such permission.
+    pub fn check<'a>(&self, command: &Command, words: &[&'a [u8]]) -> Result<(), Denial<'a>> {
         self.permit_command(command, words.get(1).copied())?;
         let any_key =
             |(pattern, access): &(String, Access)| pattern == "*" && *access == Access::Both;
@@ -247,7 +257,7 @@ impl User {
         };
         for (number, key) in keys.iter().enumerate() {
             if !self.may_touch(key, command.access(words, number)) {
-                return Err("NOPERM No permissions to access a key".to_owned());
+                return Err(Denial::Key(key));
             }
         }
         let reads_all =
@@ -255,27 +265,28 @@ impl User {
         if let Some(option) = pattern_option(command, words)
             && !self.keys.iter().any(reads_all)
         {
-            return Err(format!(
-                "ERR {option} option of SORT denied due to insufficient ACL permissions."
-            ));
+            return Err(Denial::SortPattern(option));
         }
         let mut arguments = words.iter().skip(1);
         let has = |flags| command.flags.contains(flags);
-        let allowed = if has(Flags::FIRST_IS_CHANNEL) {
-            arguments.take(1).all(|channel| self.may_use(channel))
+        let forbidden = if has(Flags::FIRST_IS_CHANNEL) {
+            arguments.next().filter(|channel| !self.may_use(channel))
         } else if has(Flags::SUBSCRIBES | Flags::PATTERNS) {
-            arguments.all(|pattern| self.may_subscribe_to(pattern))
+            arguments.find(|pattern| !self.may_subscribe_to(pattern))
+        } else if has(Flags::SUBSCRIBES) {
+            arguments.find(|channel| !self.may_use(channel))
         } else {
-            !has(Flags::SUBSCRIBES) || arguments.all(|channel| self.may_use(channel))
+            None
         };
-        match allowed {
-            true => Ok(()),
-            false => Err("NOPERM No permissions to access a channel".to_owned()),
-        }
+        forbidden.map_or(Ok(()), |channel| Err(Denial::Channel(channel)))
     }
 
     /// `first` is the first argument. If it names a subcommand, that has categories of its own.
-    fn permit_command(&self, command: &Command, first: Option<&[u8]>) -> Result<(), String> {
+    fn permit_command(
+        &self,
+        command: &Command,
+        first: Option<&[u8]>,
+    ) -> Result<(), Denial<'static>> {
         let is_first =
             |word: &str| first.is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()));
         let subcommand = command.subcommands.iter().find(|it| is_first(it.name));
@@ -293,10 +304,7 @@ impl User {
             return Ok(());
         }
         let subcommand = subcommand.map_or(String::new(), |it| format!("|{}", it.name));
-        Err(format!(
-            "NOPERM User {} has no permissions to run the '{}{subcommand}' command",
-            self.name, command.name
-        ))
+        Err(Denial::Command(format!("{}{subcommand}", command.name)))
     }
 
     fn may_touch(&self, key: &[u8], needed: Access) -> bool {

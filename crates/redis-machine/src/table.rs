@@ -84,6 +84,10 @@ const fn functions(name: &'static str, arity: i32, summary: &'static str) -> Com
         .since_level(level::SETTINGS)
 }
 
+const HELP: Command = server("help", 2, "5.0.0", "Lists the subcommands.");
+const SCRIPTING_HELP: Command = HELP.in_categories(Categories::SCRIPTING);
+const CONNECTION_HELP: Command = HELP.in_categories(Categories::CONNECTION);
+
 /// The commands, by name.
 const COMMANDS: &[(Command, Place)] = &[
     here(
@@ -104,17 +108,31 @@ const COMMANDS: &[(Command, Place)] = &[
                     "Removes users, and closes their connections.",
                 ),
                 admin(
+                    "dryrun",
+                    -4,
+                    "7.0.0",
+                    "Returns whether a user may run a command.",
+                ),
+                server("genpass", -2, "6.0.0", "Returns a random password."),
+                admin(
                     "getuser",
                     3,
                     "6.0.0",
                     "Returns a user's rules and password hashes.",
                 ),
+                HELP,
                 admin("list", 2, "6.0.0", "Lists the rules of the users."),
                 admin(
                     "load",
                     2,
                     "6.0.0",
                     "Replaces all users by those of this replica's file.",
+                ),
+                admin(
+                    "log",
+                    -2,
+                    "6.0.0",
+                    "Lists the commands and logins that this replica has refused.",
                 ),
                 admin(
                     "setuser",
@@ -174,6 +192,7 @@ const COMMANDS: &[(Command, Place)] = &[
             )
             .with(Flags::ADMIN),
             connection("getname", 2, "2.6.9", "Returns the connection's name."),
+            CONNECTION_HELP,
             connection("id", 2, "5.0.0", "Returns the connection's ID."),
             connection("info", 2, "6.2.0", "Describes the connection."),
             connection(
@@ -235,6 +254,7 @@ const COMMANDS: &[(Command, Place)] = &[
                     "Finds those keys, and what the command does with each.",
                 )
                 .in_categories(Categories::CONNECTION),
+                CONNECTION_HELP,
                 server(
                     "info",
                     -2,
@@ -247,6 +267,21 @@ const COMMANDS: &[(Command, Place)] = &[
             ]),
     ),
     here(
+        Here::CommandLog,
+        server(
+            "commandlog",
+            -2,
+            "8.1.0",
+            "Manages this replica's slow log, as SLOWLOG does.",
+        )
+        .with_subcommands(&[
+            admin("get", 4, "8.1.0", "Returns the latest slow commands."),
+            HELP,
+            admin("len", 3, "8.1.0", "Returns the length of the slow log."),
+            admin("reset", 3, "8.1.0", "Empties the slow log."),
+        ]),
+    ),
+    here(
         Here::Config,
         server("config", -2, "2.0.0", "Returns and changes settings.")
             .with(Flags::ADMIN.union(Flags::READS_SETTINGS))
@@ -257,6 +292,7 @@ const COMMANDS: &[(Command, Place)] = &[
                     "2.0.0",
                     "Returns the settings whose names match.",
                 ),
+                HELP,
                 admin(
                     "set",
                     -4,
@@ -329,6 +365,7 @@ const COMMANDS: &[(Command, Place)] = &[
             functions("delete", 3, "Removes a library.").with(Flags::WRITE),
             functions("dump", 2, "Returns all libraries as a payload."),
             functions("flush", -2, "Removes all libraries.").with(Flags::WRITE),
+            SCRIPTING_HELP,
             functions(
                 "kill",
                 2,
@@ -363,6 +400,7 @@ const COMMANDS: &[(Command, Place)] = &[
             "Reads the latency monitor, which is off.",
         )
         .with_subcommands(&[
+            HELP,
             admin(
                 "histogram",
                 -2,
@@ -382,7 +420,7 @@ const COMMANDS: &[(Command, Place)] = &[
             "4.0.0",
             "Lists the modules, of which there are none.",
         )
-        .with_subcommands(&[admin("list", 2, "4.0.0", "Returns an empty list.")]),
+        .with_subcommands(&[HELP, admin("list", 2, "4.0.0", "Returns an empty list.")]),
     ),
     here(
         Here::Monitor,
@@ -436,6 +474,7 @@ const COMMANDS: &[(Command, Place)] = &[
         .with(HERE)
         .with_subcommands(&[
             listening("channels", -2, "Returns the channels with subscribers."),
+            HELP,
             listening("numpat", 2, "Returns how many patterns have subscribers."),
             listening("numsub", -2, "Returns how many subscribers channels have."),
             sharded(
@@ -511,6 +550,7 @@ const COMMANDS: &[(Command, Place)] = &[
         AtPrimary::Script,
         scripts("script", -2, "Manages the script cache.").with_subcommands(&[
             scripts("exists", -3, "Returns which scripts are cached."),
+            SCRIPTING_HELP,
             scripts(
                 "kill",
                 2,
@@ -579,6 +619,7 @@ const COMMANDS: &[(Command, Place)] = &[
         Here::SlowLog,
         server("slowlog", -2, "2.2.12", "Manages this replica's slow log.").with_subcommands(&[
             admin("get", -2, "2.2.12", "Returns the latest slow commands."),
+            HELP,
             admin("len", 2, "2.2.12", "Returns the length of the slow log."),
             admin("reset", 2, "2.2.12", "Empties the slow log."),
         ]),
@@ -678,6 +719,18 @@ pub fn locate(name: &[u8]) -> Option<(&'static Command, Place)> {
             .collect()
     });
     BY_NAME.get(name)
+}
+
+/// Where a call is executed, given the place of its command. The connection answers some subcommands of others.
+#[must_use]
+#[inline]
+pub fn place_of_call(command: &Command, place: Place, words: &[&[u8]]) -> Place {
+    let is = |name: &[u8]| words.get(1).is_some_and(|it| it.eq_ignore_ascii_case(name));
+    match place {
+        Place::Store if command.name == "memory" && is(b"stats") => Place::Here(Here::MemoryStats),
+        _ if !command.subcommands.is_empty() && is(b"help") => Place::Here(Here::Help),
+        _ => place,
+    }
 }
 
 #[cfg(test)]

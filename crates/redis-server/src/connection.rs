@@ -5,6 +5,7 @@
 //! that all are executed and answered in their order.
 
 mod acl;
+mod acl_log;
 mod answers;
 mod blocking;
 mod chain;
@@ -35,6 +36,7 @@ use electrode_store::SharedString;
 use electrode_store::answer::{Answer, Answers};
 use electrode_store::batch::{Marks, Words};
 use electrode_store::command::{Command, Flags};
+use electrode_store::error_kind::ErrorKind;
 use electrode_store::pipeline::MAX_COMMANDS;
 use electrode_store::users::Fingerprint;
 use electrode_vr::Time;
@@ -46,6 +48,7 @@ use crate::protocol::parser::{Found, Limits, Parser, ProtocolError};
 use crate::request::{self, Call, Outcome, Recency, Request};
 use crate::room::Rank;
 use crate::service::Service;
+pub(crate) use acl_log::AclLog;
 use answers::Rest;
 use blocking::Blocked;
 use chain::Chain;
@@ -427,6 +430,9 @@ impl Connection {
                     (found, words.first().and_then(|name| table::find(name)))
                 {
                     service.statistics.of(command.name).rejected += 1;
+                    if ErrorKind::of(&error) == ErrorKind::NoPermission {
+                        self.log_denial(service, command, words);
+                    }
                 }
                 self.refuse(&error);
                 return true;
@@ -600,6 +606,7 @@ impl Connection {
         if place != Place::Store {
             here::subcommand(command, words)?;
         }
+        let place = table::place_of_call(command, place, words);
         self.permit(service, command, words)?;
         if self.transaction.is_some() && command.flags.contains(Flags::NO_MULTI) {
             return Err("ERR Command not allowed inside a transaction".to_owned());

@@ -20,7 +20,7 @@ use electrode_vr::Time;
 
 use crate::clients::{Clients, Identity};
 use crate::cluster::Plan;
-use crate::connection::Connection;
+use crate::connection::{AclLog, Connection};
 use crate::followers::Followers;
 use crate::op_size::OpSize;
 use crate::pubsub::Channels;
@@ -187,6 +187,7 @@ pub(crate) struct Service {
     pub(crate) bulk_bytes: usize,
     pub(crate) op_size: OpSize,
     pub(crate) statistics: Statistics,
+    pub(crate) acl_log: AclLog,
     pub(crate) requests: RequestPool,
     /// The clients that have sent MONITOR.
     pub(crate) monitors: BTreeSet<u64>,
@@ -235,6 +236,7 @@ impl Service {
             unread: Room::new(usize::MAX),
             blocked: Room::new(usize::MAX),
             statistics: Statistics::new(),
+            acl_log: AclLog::default(),
             requests: RequestPool::default(),
             bulk_bytes: crate::group::GATHERED_BYTES,
             op_size: OpSize::default(),

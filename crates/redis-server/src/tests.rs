@@ -17,6 +17,7 @@ mod leases;
 mod limits;
 mod lookups;
 mod memory;
+mod operating;
 mod overload;
 mod permissions;
 mod pipelines;

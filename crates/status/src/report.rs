@@ -324,7 +324,7 @@ impl UsageReport {
     pub fn why_read_only(&self) -> Option<&'static str> {
         if self.following {
             Some(
-                "It follows another server. Finish the move with `electrode import --cut-over`, or give it up with `electrode import --stop-following`.",
+                "It follows another server, as long as `electrode import --follow` runs. Finish the move with `electrode import --cut-over`, or give it up with `electrode import --stop-following`.",
             )
         } else {
             self.read_only.then_some("It is read-only, as after a cut-over to another server. `electrode config set read-only no` allows writes again.")

@@ -1,6 +1,7 @@
 //! The hash slots of Redis Cluster, and a group's refusals of keys that it doesn't serve.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use crc::{CRC_16_XMODEM, Crc};
 
@@ -35,6 +36,20 @@ pub const ACROSS_MOVES: u64 = 1 << 63;
 pub fn slot_of(key: &[u8]) -> u16 {
     static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
     CRC.checksum(hash_tag(key).unwrap_or(key)) % SLOTS
+}
+
+/// A hash tag with this slot.
+#[must_use]
+pub fn tag_of(slot: u16) -> u32 {
+    // The numbers below 110,000 have all slots.
+    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        let mut tags = vec![0; SLOTS.into()];
+        for tag in (0..110_000_u32).rev() {
+            tags[usize::from(slot_of(tag.to_string().as_bytes()))] = tag;
+        }
+        tags
+    });
+    TAGS[usize::from(slot)]
 }
 
 /// What is between the first `{` and the next `}`, unless that is empty.

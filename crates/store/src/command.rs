@@ -147,6 +147,8 @@ bitflags! {
         const FLUSHES = 1 << 29;
         /// Its arguments may name another database.
         const NAMES_DATABASE = 1 << 30;
+        /// Its first argument is a cursor. Unless that is 0, a cluster routes the call by it.
+        const CURSOR_HAS_SLOT = 1 << 31;
     }
 
     /// Categories for access rules, in the words of Redis's ACL CAT.
@@ -372,7 +374,7 @@ impl Command {
         }
     }
 
-    /// Visits the words by whose slots a cluster routes a call: its keys, or its shard channels.
+    /// Visits the words by whose slots a cluster routes a call: its keys, its shard channels, or its cursor.
     ///
     /// # Errors
     /// The first one of `each`.
@@ -392,6 +394,12 @@ impl Command {
                 .contains(Flags::SHARDED | Flags::FIRST_IS_CHANNEL)
         {
             return words.get(1).map_or(Ok(()), |key| each(key));
+        }
+        if self.flags.contains(Flags::CURSOR_HAS_SLOT) {
+            let cursor = words
+                .get(1)
+                .filter(|cursor| crate::slot::hash_tag(cursor).is_some());
+            return cursor.map_or(Ok(()), |cursor| each(cursor));
         }
         match self.flags.contains(Flags::SHARDED | Flags::SUBSCRIBES) {
             true => words[1..].iter().copied().try_for_each(each),

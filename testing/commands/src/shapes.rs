@@ -233,6 +233,7 @@ object encoding|idletime|refcount|freq|help $k
 memory usage $k
 flushall|flushdb
 scan $C match:$g? count:$N?
+clusterscan 0
 sscan $t $C match:*1*? count:$N?
 hscan $h $C match:*1*? count:$N? novalues?
 zscan $z $C match:*1*? count:$N?

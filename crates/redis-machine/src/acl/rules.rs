@@ -8,10 +8,10 @@ use crate::table;
 
 /// The commands of Redis 8.8 and Valkey 9.1 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "bgrewriteaof bgsave debug failover \
-    lastsave lolwut migrate module pfdebug pfselftest \
-    replicaof restore-asking save shutdown slaveof slowlog \
+    lastsave lolwut migrate pfdebug pfselftest \
+    replicaof restore-asking save shutdown slaveof \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring \
-    arscan arseek arset clusterscan commandlog hotkeys increx trimslots xcfgset xidmprecord \
+    arscan arseek arset hotkeys increx trimslots xcfgset xidmprecord \
     vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
 /// Their categories that have no command here, with those of their modules.
@@ -19,21 +19,14 @@ const ABSENT_CATEGORIES: &str = "array bloom cms cuckoo json search tdigest time
 
 /// Their subcommands, besides `help`, that the table of commands doesn't declare.
 const UNDECLARED: &[(&str, &str)] = &[
-    ("acl", "dryrun genpass log save"),
-    (
-        "client",
-        "caching capa getredir import-source kill pause tracking trackinginfo unblock unpause",
-    ),
-    ("command", "getkeysandflags"),
-    ("config", "resetstat rewrite"),
-    ("function", "help"),
-    ("latency", "doctor graph histogram"),
+    ("acl", "save"),
+    ("client", "import-source pause unpause"),
+    ("config", "rewrite"),
+    ("latency", "doctor graph"),
     ("memory", "doctor malloc-stats purge stats usage"),
     ("module", "load loadex unload"),
     ("object", "encoding freq idletime refcount"),
-    ("pubsub", "help"),
-    ("script", "debug kill show"),
-    ("slowlog", "help"),
+    ("script", "debug"),
     ("xgroup", "create createconsumer delconsumer destroy setid"),
     ("xinfo", "consumers groups stream"),
 ];
@@ -175,10 +168,10 @@ fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
     if command.is_none() && !among(ABSENT, name) && !is_of_module {
         return Err(format!("Redis 8.8 and Valkey 9.1 have no command `{name}`"));
     }
-    // Release 0.2.0 lacks these, and so accepts any subcommand of theirs in a users file.
+    // Earlier releases lack these, so stored users may name any subcommand of theirs.
     let checked = command.filter(|_| {
         !among(
-            "asking cluster fcall fcall_ro function readonly readwrite",
+            "asking cluster clusterscan commandlog fcall fcall_ro function readonly readwrite",
             name,
         )
     });

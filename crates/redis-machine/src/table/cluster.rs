@@ -2,7 +2,7 @@
 
 use electrode_store::command::{Command, Flags};
 
-use super::{admin, connection, server};
+use super::{HELP, admin, connection, server};
 
 pub(super) const ASKING: Command = connection(
     "asking",
@@ -44,6 +44,7 @@ pub(super) const CLUSTER: Command = server(
         "9.0.0",
         "Lists this group's moves of slots, the latest first.",
     ),
+    HELP,
     server("info", 2, "3.0.0", "Returns the cluster's state."),
     server("keyslot", 3, "3.0.0", "Returns a key's slot."),
     admin(
@@ -75,6 +76,12 @@ pub(super) const CLUSTER: Command = server(
         "Lists the groups with their slots and replicas.",
     ),
     admin("slaves", 3, "3.0.0", "Does the same as `cluster replicas`."),
+    server(
+        "slot-stats",
+        -4,
+        "8.0.0",
+        "Counts the keys of this group's slots.",
+    ),
     server(
         "slots",
         2,
@@ -112,10 +119,10 @@ const TIPS: &[(&str, &str, Option<&str>)] = &[
     ("keys", "all_shards", None),
     ("mget", "multi_shard", None),
     ("mset", "multi_shard", Some("all_succeeded")),
-    ("scan", "special", Some("special")),
+    ("clusterscan scan", "special", Some("special")),
     ("script|exists", "all_shards", Some("agg_logical_and")),
-    ("slowlog|get", "all_nodes", None),
-    ("slowlog|len", "all_nodes", Some("agg_sum")),
+    ("commandlog|get slowlog|get", "all_nodes", None),
+    ("commandlog|len slowlog|len", "all_nodes", Some("agg_sum")),
     ("wait waitaof", "all_shards", Some("agg_min")),
 ];
 

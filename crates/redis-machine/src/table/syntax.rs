@@ -1,4 +1,4 @@
-//! The commands' arguments, for COMMAND DOCS. Nothing is checked against them.
+//! The commands' arguments, for COMMAND DOCS and HELP. Nothing is checked against them.
 //!
 //! A line of `syntax.txt` has names of commands, a colon, and their arguments:
 //!
@@ -32,9 +32,18 @@ pub const WORD: &str = "pure-token";
 /// The arguments of a command, or of `command|subcommand`.
 #[must_use]
 pub fn of(name: &str) -> Vec<Argument> {
+    sequence(&mut line_of(name))
+}
+
+/// The same as a text for people.
+#[must_use]
+pub fn usage(name: &str) -> String {
+    line_of(name).replace(['#', '%'], "")
+}
+
+fn line_of(name: &str) -> &'static str {
     let row = rows().find(|(names, _)| names.split(' ').any(|it| it == name));
-    row.map(|(_, mut text)| sequence(&mut text))
-        .unwrap_or_default()
+    row.map_or("", |(_, text)| text)
 }
 
 fn rows() -> impl Iterator<Item = (&'static str, &'static str)> {

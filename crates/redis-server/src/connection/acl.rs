@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use electrode_redis_machine::acl::{User, category};
+use electrode_redis_machine::acl::{User, Users, category};
 use electrode_redis_machine::settings::Removals;
 use electrode_redis_machine::table::{self, Here, Place};
 use electrode_store::answer::Answer;
 use electrode_store::batch::{Marks, Words};
 use electrode_store::command::{Categories, Command, Flags};
+use electrode_store::commands::integer;
 use electrode_store::error_kind::ErrorKind;
 use electrode_vr::Time;
 
+use super::cluster::{NO_INTEGER, shown, text};
 use super::here::subcommand;
 use super::login::NO_LOGIN;
 use super::{Connection, Handling, Purpose};
@@ -20,9 +22,20 @@ use crate::service::Service;
 
 impl Connection {
     /// The subcommands that change nothing.
-    pub(super) fn acl(&mut self, service: &Service, sub: &str, words: &[&[u8]]) {
+    pub(super) fn acl(
+        &mut self,
+        service: &mut Service,
+        sub: &str,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
         let users = &service.users;
         match sub {
+            "dryrun" => match dry_run(users, words[2], &words[3..])? {
+                Some(denial) => self.say(&text(&denial)),
+                None => self.say(&Answer::Status("OK")),
+            },
+            "genpass" => self.say(&text(&new_password(&words[2..])?)),
+            "log" => self.acl_log(service, &words[2..])?,
             "whoami" => {
                 let name = service.hub.clients[self.client.id].details.user.clone();
                 self.say(&Answer::Bulk(name.as_bytes()));
@@ -35,6 +48,7 @@ impl Connection {
             },
             _ => self.categories(words.get(2).copied()),
         }
+        Ok(())
     }
 
     fn categories(&mut self, name: Option<&[u8]>) {
@@ -190,6 +204,43 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// Why the user with this name may not make a call; `None` if it may.
+fn dry_run(users: &Users, name: &[u8], call: &[&[u8]]) -> Result<Option<String>, String> {
+    let user = users.get(name);
+    let user = user.ok_or_else(|| format!("ERR User '{}' not found", shown(name)))?;
+    let command = table::find(call[0]);
+    let command = command.ok_or_else(|| format!("ERR Command '{}' not found", shown(call[0])))?;
+    if !command.accepts(call.len()) {
+        return Err(command.arity_error());
+    }
+    subcommand(command, call)?;
+    let denial = user.check(command, call).err();
+    let denial = denial.filter(|_| !command.flags.contains(Flags::NO_AUTH));
+    Ok(denial.map(|denial| denial.explanation(user.name())))
+}
+
+/// The hexadecimal digits for the bits that ACL GENPASS asks for.
+fn new_password(arguments: &[&[u8]]) -> Result<String, String> {
+    let bits = match arguments {
+        [] => 256,
+        [bits] => integer(bits).ok_or(NO_INTEGER)?,
+        _ => return Err("ERR wrong number of arguments for 'acl|genpass' command".into()),
+    };
+    let bits = usize::try_from(bits)
+        .ok()
+        .filter(|bits| (1..=4096).contains(bits));
+    let bits =
+        bits.ok_or("ERR ACL GENPASS takes the number of bits of the password, from 1 to 4096")?;
+    let mut password = String::new();
+    for _ in 0..bits.div_ceil(128) {
+        let bytes = electrode_client::encryption::random()
+            .map_err(|error| format!("ERR no random bytes: {error}"))?;
+        password += &format!("{:032x}", u128::from_ne_bytes(bytes));
+    }
+    password.truncate(bits.div_ceil(4));
+    Ok(password)
 }
 
 /// Whether a user may run a command.

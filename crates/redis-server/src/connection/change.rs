@@ -76,7 +76,7 @@ impl Connection {
         }
         let sub = subcommand(command, words).ok().flatten()?;
         let arguments = &words[2..];
-        Some(match (handler_of(command), sub.name) {
+        Some(match (handler_of(command, words), sub.name) {
             (Here::Config, "set") => self.change_of_settings(service, arguments),
             (Here::Acl, "setuser") => acl::prepared(arguments[0], &arguments[1..]).map(|rules| {
                 Change::of_users("setuser", [arguments[0].to_vec()].into_iter().chain(rules))

@@ -10,7 +10,7 @@ use electrode_store::slot::{SLOTS, slot_of};
 use super::Connection;
 use crate::service::{Listed, Service, shard_id};
 
-const NO_INTEGER: &str = "ERR value is not an integer or out of range";
+pub(super) const NO_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// Clients then ask another replica.
 const OUT_OF_SERVICE: &str =
@@ -89,6 +89,26 @@ impl Connection {
                 let keys: Vec<_> = store.keys_in_slot(slot).1.take(count).collect();
                 self.say_array(keys.len());
                 self.say_all(keys.iter().map(|key| Answer::Bulk(key)));
+            }
+            "slot-stats" => {
+                let owned = cluster
+                    .map(|it| it.map.slots_of(it.shard))
+                    .unwrap_or_default();
+                let counts = owned
+                    .iter()
+                    .flatten()
+                    .map(|slot| (slot, store.keys_in_slot(slot).0));
+                let counts = chosen_slots(counts.collect(), &words[2..])?;
+                self.say_array(counts.len());
+                for (slot, keys) in counts {
+                    self.say_all([
+                        Answer::Array(2),
+                        Answer::Integer(slot.into()),
+                        Answer::Map(1),
+                        text("key-count"),
+                    ]);
+                    self.say_count(keys);
+                }
             }
             "myshardid" => {
                 let (name, shard) = service.identity();
@@ -238,6 +258,52 @@ impl Connection {
         }
         info
     }
+}
+
+/// The slots with their numbers of keys that the options of CLUSTER SLOT-STATS choose, in their order.
+fn chosen_slots(
+    mut counts: Vec<(u16, usize)>,
+    options: &[&[u8]],
+) -> Result<Vec<(u16, usize)>, &'static str> {
+    let options: Vec<_> = options.iter().map(|it| it.to_ascii_lowercase()).collect();
+    let options: Vec<&[u8]> = options.iter().map(Vec::as_slice).collect();
+    let slot = |word| {
+        integer(word)
+            .and_then(slot_in)
+            .ok_or("ERR Invalid or out of range slot")
+    };
+    let mut rest = match options[..] {
+        [b"slotsrange", first, last] => {
+            let range = slot(first)?..=slot(last)?;
+            counts.retain(|(slot, _)| range.contains(slot));
+            return (!range.is_empty())
+                .then_some(counts)
+                .ok_or("ERR the first slot is greater than the last");
+        }
+        [b"orderby", b"key-count", ref rest @ ..] => rest,
+        [b"orderby", ..] => {
+            return Err("ERR Unrecognized sort metric for ORDERBY: there is only key-count");
+        }
+        _ => return Err("ERR syntax error"),
+    };
+    let (mut limit, mut ascends) = (16, false);
+    while !rest.is_empty() {
+        rest = match rest {
+            [b"limit", count, rest @ ..] => {
+                let count = integer(count).filter(|it| (1..=SLOTS.into()).contains(it));
+                limit = count.ok_or("ERR Limit has to lie in between 1 and 16384")? as usize;
+                rest
+            }
+            [order @ (b"asc" | b"desc"), rest @ ..] => {
+                ascends = *order == b"asc";
+                rest
+            }
+            _ => return Err("ERR syntax error"),
+        };
+    }
+    counts.sort_by_key(|(_, keys)| if ascends { *keys } else { !*keys });
+    counts.truncate(limit);
+    Ok(counts)
 }
 
 /// The start of a word, for an error.

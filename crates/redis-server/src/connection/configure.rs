@@ -1,4 +1,4 @@
-//! CONFIG GET and RESETSTAT, SLOWLOG, and LATENCY HISTOGRAM.
+//! CONFIG GET and RESETSTAT, SLOWLOG, COMMANDLOG, and LATENCY HISTOGRAM.
 
 use electrode_store::answer::Answer;
 use electrode_store::commands::{integer, matches};
@@ -61,6 +61,21 @@ impl Connection {
             ]);
             self.say_all(buckets.into_flattened());
         }
+    }
+
+    /// Valkey's name for SLOWLOG. The last word names the log.
+    pub(super) fn command_log(
+        &mut self,
+        service: &mut Service,
+        sub: &str,
+        words: &[&[u8]],
+    ) -> Result<(), &'static str> {
+        let (log, words) = words.split_last().expect("a call has words");
+        if !log.eq_ignore_ascii_case(b"slow") {
+            return Err("ERR the type has to be slow: large requests and replies aren't logged");
+        }
+        self.slowlog(service, sub, words);
+        Ok(())
     }
 
     pub(super) fn slowlog(&mut self, service: &mut Service, sub: &str, words: &[&[u8]]) {

@@ -1,4 +1,4 @@
-//! COMMAND: what this server can do.
+//! COMMAND and HELP: what this server can do.
 
 use electrode_store::answer::Answer;
 use electrode_store::command::{Access, Command, Flags, Group, Keys};
@@ -53,6 +53,21 @@ impl Connection {
                     self.info_of(service, command, command.name);
                 }
             }
+        }
+    }
+
+    /// Lists a command's subcommands, each with its arguments and its summary.
+    pub(super) fn help(&mut self, command: &Command) {
+        let title = command.name.to_uppercase();
+        self.say_array(1 + 2 * command.subcommands.len());
+        self.say(&Answer::Status(&format!(
+            "{title} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
+        )));
+        for sub in command.subcommands {
+            let usage = syntax::usage(&format!("{}|{}", command.name, sub.name));
+            let call = format!("{} {usage}", sub.name.to_uppercase());
+            let summary = format!("    {}", sub.summary);
+            self.say_all([call.trim_end(), &summary].map(Answer::Status));
         }
     }
 
@@ -111,6 +126,7 @@ impl Connection {
         {
             true if command.flags.contains(Flags::FIRST_IS_CHANNEL) => [1, 1, 1],
             true => [1, -1, 1],
+            false if command.flags.contains(Flags::CURSOR_HAS_SLOT) => [1, 1, 1],
             false => [
                 place(command.keys.first),
                 command.keys.last.into(),

@@ -29,13 +29,14 @@ impl Connection {
         if self.client.is_sentinel {
             return self.run(service, command, &words);
         }
-        if handler_of(command) == Here::Sync {
+        let handler = handler_of(command, &words);
+        if handler == Here::Sync {
             return self.sync(service, command, call);
         }
-        if handler_of(command) == Here::Cluster && self.begin_for_cluster(service, &words) {
+        if handler == Here::Cluster && self.begin_for_cluster(service, &words) {
             return;
         }
-        if let Some((event, timeout_ms)) = awaited_event(service, handler_of(command), &words) {
+        if let Some((event, timeout_ms)) = awaited_event(service, handler, &words) {
             let timeout = timeout_ms.saturating_mul(1_000_000);
             let until = (timeout > 0).then(|| service.now.plus(timeout));
             self.request.kind = request::Kind::Await(event, until);
@@ -46,7 +47,7 @@ impl Connection {
             Some(Err(error)) => return self.say(&Answer::Error(&error)),
             None => {}
         }
-        if command.group != Group::PubSub {
+        if command.group != Group::PubSub || handler == Here::Help {
             return self.run(service, command, &words);
         }
         self.request.notice = self.changes_of_subscriptions(command, &words[1..]);
@@ -118,7 +119,7 @@ impl Connection {
             }
         });
         // The other words may be passwords.
-        let public = match handler_of(command) {
+        let public = match handler_of(command, words) {
             Here::Auth | Here::Hello => 1,
             Here::Acl | Here::Config | Here::Sentinel => words.len().min(2),
             _ => words.len(),
@@ -153,18 +154,20 @@ impl Connection {
             .ok()
             .flatten()
             .map(|sub| sub.name);
-        match handler_of(command) {
-            Here::Acl => self.acl(service, sub.unwrap_or_default(), words),
+        match handler_of(command, words) {
+            Here::Acl => self.acl(service, sub.unwrap_or_default(), words)?,
             Here::Asking => self.say(&Answer::Status("OK")),
             Here::Auth => self.auth(service, words)?,
             Here::Client => self.client(service, sub.unwrap_or_default(), words),
             Here::Cluster => self.cluster(service, sub.unwrap_or_default(), words)?,
             Here::Command => self.command(service, sub, words),
+            Here::CommandLog => self.command_log(service, sub.unwrap_or_default(), words)?,
             Here::Config => self.config(service, sub.unwrap_or_default(), &words[2..]),
             Here::Discard => self.discard(service),
             Here::Echo => self.say(&Answer::Bulk(words[1])),
             Here::Exec => self.exec(service),
             Here::Hello => self.hello(service, words)?,
+            Here::Help => self.help(command),
             Here::Info => {
                 let text = service.info(&self.client, &words[1..]);
                 self.say(&Answer::Verbatim(&text));
@@ -173,6 +176,10 @@ impl Connection {
             Here::Latency if sub == Some("reset") => self.say_count(0),
             Here::Latency if sub == Some("histogram") => self.histograms(service, &words[2..]),
             Here::Latency | Here::Module => self.say_array(0),
+            Here::MemoryStats if words.len() > 2 => {
+                return Err("ERR wrong number of arguments for 'memory|stats' command".into());
+            }
+            Here::MemoryStats => self.say_map(&service.memory_stats()),
             Here::Monitor => {
                 self.monitor(service);
                 self.say(&Answer::Status("OK"));
@@ -189,7 +196,7 @@ impl Connection {
                 self.say(&Answer::Status("OK"));
             }
             Here::ReadOnly | Here::ReadWrite => {
-                self.allow_lag(service, handler_of(command) == Here::ReadOnly);
+                self.allow_lag(service, handler_of(command, words) == Here::ReadOnly);
                 self.say(&Answer::Status("OK"));
             }
             Here::ReplConf => self.replconf(&words[1..]),
@@ -322,10 +329,11 @@ fn wait_arguments(words: &[&[u8]]) -> Result<(i64, u64), &'static str> {
     ))
 }
 
-/// The handler of a command that the connection executes.
-pub(super) fn handler_of(command: &Command) -> Here {
-    match table::locate(command.name.as_bytes()) {
-        Some((_, Place::Here(handler))) => handler,
+/// The handler of a call that the connection executes.
+pub(super) fn handler_of(command: &Command, words: &[&[u8]]) -> Here {
+    let found = table::locate(command.name.as_bytes());
+    match found.map(|(_, place)| table::place_of_call(command, place, words)) {
+        Some(Place::Here(handler)) => handler,
         _ => unreachable!("the group executes {}", command.name),
     }
 }

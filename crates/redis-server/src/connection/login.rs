@@ -58,17 +58,21 @@ impl Connection {
         self.become_user(service, user);
     }
 
+    /// A login by AUTH or HELLO, the `command`.
     fn authenticate(
         &self,
-        service: &Service,
-        name: &[u8],
-        password: &[u8],
+        service: &mut Service,
+        command: &[u8],
+        (name, password): (&[u8], &[u8]),
     ) -> Result<Arc<User>, String> {
         if name == DEFAULT_USER.as_bytes() && service.denies(&self.client) {
             return Err(PROTECTED.into());
         }
         let user = service.users_of(&self.client).authenticate(name, password);
-        Ok(user.ok_or(WRONG_PASSWORD)?)
+        user.ok_or_else(|| {
+            self.log_refusal(service, ("auth", command), name);
+            WRONG_PASSWORD.into()
+        })
     }
 
     pub(super) fn speak(&mut self, service: &mut Service, protocol: Protocol) {
@@ -91,7 +95,7 @@ impl Connection {
             [_, name, password] => (name, password),
             _ => return Err("ERR syntax error".into()),
         };
-        let user = self.authenticate(service, name, password)?;
+        let user = self.authenticate(service, words[0], (name, password))?;
         self.become_user(service, Some(user));
         self.say(&Answer::Status("OK"));
         Ok(())
@@ -111,7 +115,7 @@ impl Connection {
         while let Some(option) = rest.first() {
             rest = match *rest {
                 [_, name, password, ref rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                    user = Some(self.authenticate(service, name, password)?);
+                    user = Some(self.authenticate(service, words[0], (name, password))?);
                     rest
                 }
                 [_, name, ref rest @ ..] if option.eq_ignore_ascii_case(b"setname") => {

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use electrode_redis_machine::REDIS_VERSION;
 use electrode_redis_machine::clock::wall_time;
+use electrode_store::answer::Answer;
 
 use super::Service;
 use crate::clients::Identity;
@@ -169,6 +170,28 @@ impl Service {
         let ratio = resident.map(|resident| format!("{:.2}", resident as f64 / allocated as f64));
         fields.extend(ratio.map(|ratio| ("mem_fragmentation_ratio".into(), ratio)));
         fields
+    }
+
+    /// The answer to MEMORY STATS: the figures of INFO under other names.
+    pub(crate) fn memory_stats(&self) -> Vec<(&'static str, Answer<'static>)> {
+        let store = self.machine.store();
+        let (dataset, total) = (store.used_bytes(), store.allocated_bytes());
+        let keys: u64 = store.databases().map(|(_, keys, _)| keys as u64).sum();
+        let figures = [
+            ("total.allocated", Some(total)),
+            ("overhead.total", Some(total.saturating_sub(dataset))),
+            ("keys.count", Some(keys)),
+            (
+                "keys.bytes-per-key",
+                Some(total.checked_div(keys).unwrap_or(0)),
+            ),
+            ("dataset.bytes", Some(dataset)),
+            ("allocator.resident", process::bytes("VmRSS")),
+            ("peak.allocated", process::bytes("VmHWM")),
+        ];
+        let known =
+            |(name, figure): (_, Option<u64>)| Some((name, Answer::Integer(figure?.cast_signed())));
+        figures.into_iter().filter_map(known).collect()
     }
 
     fn persistence(&self) -> Fields {

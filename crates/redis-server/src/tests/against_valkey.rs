@@ -1,5 +1,5 @@
 //! The server beside the newest Valkey. Several connections send both the same commands, and must get the same replies
-//! and messages. `VALKEY_SEEDS=FROM..TO` chooses other seeds.
+//! and messages. `VALKEY_SEEDS=FROM..TO` chooses other seeds. A single seed that differs shows all its commands.
 
 mod missing;
 mod pair;
@@ -103,8 +103,8 @@ impl Session {
     }
 }
 
-/// Returns how many replies and messages were equal.
-fn compare(valkey: &mut Redis, seed: u64) -> Result<usize, String> {
+/// Returns how many replies and messages were equal, or the difference and the `shown` commands before it.
+fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String> {
     let mut script = Script::new(Random(SplitMix64(seed)));
     let mut pair = Pair::new(valkey, script.has_notifications());
     let mut sessions: [Session; CLIENTS] = Default::default();
@@ -119,7 +119,7 @@ fn compare(valkey: &mut Redis, seed: u64) -> Result<usize, String> {
         sessions[client].waiting.extend(commands.iter().cloned());
         for (client, output) in pair.exchange(client, &commands).into_iter().enumerate() {
             count += sessions[client].on_output(output).map_err(|difference| {
-                let latest = history[history.len().saturating_sub(12)..].join("\n");
+                let latest = history[history.len().saturating_sub(shown)..].join("\n");
                 format!("seed {seed}, after\n{latest}\nclient {client} differs in {difference}")
             })?;
         }
@@ -136,8 +136,13 @@ fn connections_get_the_same_replies_and_messages() {
         let (from, to) = seeds.split_once("..").expect("FROM..TO");
         from.parse().unwrap()..to.parse().unwrap()
     });
+    let history = if seeds.start + 1 == seeds.end {
+        usize::MAX
+    } else {
+        12
+    };
     let (counts, failures): (Vec<_>, Vec<_>) = seeds
-        .map(|seed| compare(&mut valkey, seed))
+        .map(|seed| compare(&mut valkey, seed, history))
         .partition(Result::is_ok);
     let shown: Vec<String> = failures
         .iter()
@@ -153,4 +158,23 @@ fn connections_get_the_same_replies_and_messages() {
     let count: usize = counts.iter().flatten().sum();
     println!("{count} replies and messages were equal");
     assert!(count > 250 * counts.len());
+}
+
+#[test]
+fn a_dry_run_names_the_same_permission() {
+    let Some(mut valkey) = Redis::start_newest_valkey() else {
+        return;
+    };
+    let mut pair = Pair::new(&mut valkey, false);
+    pair.add_user("web ~k* &c +mget +publish +config|get");
+    let calls = "web mget k1 k2, web mget k x y, web set k 1, web publish c m, web publish d m, web config get a, \
+        web config set a b, web auth x, web mget, web nothing, nobody get k";
+    for call in calls.split(", ") {
+        let words: Vec<_> = ["acl", "dryrun"]
+            .into_iter()
+            .chain(call.split(' '))
+            .collect();
+        let [ours, theirs] = pair.call(0, &words);
+        assert_eq!(ours, theirs, "{call}");
+    }
 }

@@ -2,6 +2,7 @@
 
 mod mistakes;
 mod patches;
+mod scan;
 
 use electrode_vr::{
     ClientId, Context, CoreMachine as _, OpNumber, Pieces as _, StateMachine as _, UnixTime,

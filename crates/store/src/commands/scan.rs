@@ -5,18 +5,22 @@
 //! clients keep it in a double.
 
 use super::sets::as_numbers;
-use super::{Call, Done, Failure, family, glob};
+use super::{Call, Done, Failure, family, glob, integer};
 use crate::answer::{Answer, format_double};
+use crate::cluster::Place;
 use crate::data::element::Element;
 use crate::data::keyspace::{Entry, EntryRow, Keyspace};
 use crate::data::tree::Row;
 use crate::data::value::{Hash, Rows, Set, Sorted, hash_of};
 use crate::kv::MAX_RESULT_BYTES;
 use crate::level;
+use crate::slot::{SLOTS, hash_tag, slot_of, tag_of};
 
 family! {
 Generic:
     "scan" -2 Read(scan) [] (0 0 0) "2.8.0" "Iterates over the keys.";
+    "clusterscan" -2 Read(cluster_scan) [CURSOR_HAS_SLOT] (0 0 0) "9.1.0" "Iterates over the keys of all groups of a cluster."
+        .since_level(level::SAFE_DEFAULTS);
 Hash:
     "hscan" -3 Read(hscan) [] (1 1 1) "2.8.0" "Iterates over the fields of a hash.";
 Set:
@@ -43,26 +47,36 @@ const SHORT: usize = 64;
 /// value is among those, so it doesn't show whether a value was ever larger.
 const FEW_BYTES: u64 = 4 << 10;
 
+const INVALID_CURSOR: Failure = Failure::error("ERR invalid cursor");
+
 struct Options<'a> {
     cursor: u64,
     count: usize,
     pattern: Option<&'a [u8]>,
     /// Of keys: only those of this type.
     kind: Option<&'a [u8]>,
+    /// Of a cluster's keys: only those of this slot.
+    slot: Option<u16>,
     /// Of hashes and sorted sets: only the fields or members.
     no_values: bool,
 }
 
 impl<'a> Options<'a> {
     /// Reads the cursor at a place, and the options after it.
-    fn read(call: &Call<'a>, mut at: usize) -> Done<Options<'a>> {
-        let cursor = str::from_utf8(call.words[at]).ok();
+    fn read(call: &Call<'a>, at: usize) -> Done<Options<'a>> {
+        Options::behind(call.words[at], call, at)
+    }
+
+    /// The same with the number in that cursor.
+    fn behind(cursor: &[u8], call: &Call<'a>, mut at: usize) -> Done<Options<'a>> {
+        let cursor = str::from_utf8(cursor).ok();
         let cursor = cursor.and_then(|cursor| cursor.parse().ok());
         let mut options = Options {
-            cursor: cursor.ok_or(Failure::error("ERR invalid cursor"))?,
+            cursor: cursor.ok_or(INVALID_CURSOR)?,
             count: USUAL,
             pattern: None,
             kind: None,
+            slot: None,
             no_values: false,
         };
         let keys = at == 1;
@@ -87,6 +101,11 @@ impl<'a> Options<'a> {
                 options.count = count.min(MOST);
             } else if keys && call.is(at, "type") {
                 options.kind = Some(value);
+            } else if call.is(0, "clusterscan") && call.is(at, "slot") {
+                let slot = integer(value).and_then(|slot| u16::try_from(slot).ok());
+                let slot = slot.filter(|slot| *slot < SLOTS);
+                options.slot =
+                    Some(slot.ok_or(Failure::error("ERR Invalid or out of range slot"))?);
             } else {
                 return Err(Failure::SYNTAX);
             }
@@ -199,7 +218,7 @@ impl<'a> Options<'a> {
     }
 }
 
-fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
+fn begin(call: &mut Call<'_>, cursor: impl ToString, items: usize) -> Done {
     call.answer(Answer::Array(2))?;
     call.bulk(cursor.to_string().as_bytes())?;
     call.items(Answer::Array, items)
@@ -207,9 +226,51 @@ fn begin(call: &mut Call<'_>, cursor: u64, items: usize) -> Done {
 
 fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let options = Options::read(call, 1)?;
+    scan_keys(space, call, &options, None, |cursor| cursor.to_string())
+}
+
+/// A cursor is `0-{TAG}-PLACE`. The tag has the slot of that place, so clients follow it from group to group.
+fn cluster_scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
+    const BELOW_SLOT: u32 = u64::BITS - LEFT_OUT - SLOTS.ilog2();
+    let table = space.table().ok_or(Failure::error(
+        "ERR This instance has cluster support disabled",
+    ))?;
+    let given = call.words[1];
+    let place = given.rsplit(|byte| *byte == b'-').next().unwrap_or(given);
+    let options = Options::behind(place, call, 1)?;
+    let slots = options.slot.map_or(0..SLOTS, |slot| slot..slot + 1);
+    let first_of = |slot: u16| u64::from(slot) << BELOW_SLOT;
+    let cursor_at = |place: u64| match u16::try_from(place >> BELOW_SLOT) {
+        Ok(slot) if slots.contains(&slot) => format!("0-{{{}}}-{place}", tag_of(slot)),
+        _ => "0".into(),
+    };
+    if given == b"0" {
+        return begin(call, cursor_at(first_of(slots.start)), 0);
+    }
+    if hash_tag(given).is_none() || cursor_at(options.cursor).as_bytes() != given {
+        return Err(INVALID_CURSOR);
+    }
+    let is_served = |slot: &u16| table.place(*slot) == Place::OWNED;
+    let end = (slot_of(given) + 1..slots.end).find(|slot| !is_served(slot));
+    let end = first_of(end.unwrap_or(slots.end));
+    scan_keys(space, call, &options, Some(end), |next| {
+        cursor_at(if next == 0 { end } else { next })
+    })
+}
+
+/// Answers with a page of the keys before the cursor `end`. `cursor_of` gives the text of the next cursor, which is 0 at the end.
+fn scan_keys(
+    space: &Keyspace,
+    call: &mut Call<'_>,
+    options: &Options<'_>,
+    end: Option<u64>,
+    cursor_of: impl Fn(u64) -> String,
+) -> Done {
     let names = space.names();
     // One more gives the cursor.
     let rows = names.rows_from(options.start(), options.count + 1);
+    let rows =
+        rows.take_while(|raw| end.is_none_or(|end| names.order_of_row(*raw) >> LEFT_OUT < end));
     let (cursor, mut rows) = options.page_by(
         call,
         rows,
@@ -229,7 +290,7 @@ fn scan(space: &Keyspace, call: &mut Call<'_>) -> Done {
         (options.kind.is_none() && !has_deadlines || is_wanted(EntryRow::read(*raw)))
             && !space.hides(space.selected(), EntryRow::key(*raw))
     });
-    begin(call, cursor, rows.len())?;
+    begin(call, cursor_of(cursor), rows.len())?;
     (rows.iter()).try_for_each(|raw| call.bulk(&EntryRow::key(*raw).whole()))
 }
 

@@ -287,9 +287,8 @@ mod tests {
 
     #[test]
     fn every_command_is_called() {
-        // These end the connection's replies, or need a cluster, Sentinel or a password.
-        let unmeasured =
-            "asking auth cluster monitor psync quit readonly readwrite replconf sentinel sync";
+        // These end the connection's replies, or need a cluster, Sentinel, a password or a late Valkey.
+        let unmeasured = "asking auth cluster clusterscan commandlog monitor psync quit readonly readwrite replconf sentinel sync";
         let commands = calls().flat_map(|line| line.split(" ; "));
         let name = |words: &'static str| words.split(' ').find(|word| !word.starts_with('!'));
         let called: Vec<_> = commands

@@ -13,12 +13,56 @@ const PAGE: &str = concat!(
 
 const HEAD: &str = "# Missing commands and options
 
-Valkey 9.1 has these commands and options, and Electrode refuses them. A test generates this page from both servers' COMMAND DOCS.
+Valkey 9.1 has these commands and options, and Electrode refuses them. A test checks this list against both servers' COMMAND DOCS.
 [Differences from Redis](redis-differences.md) has those that behave differently.
 
-| command | what is missing |
+| missing | why, and what to use |
 | --- | --- |
 ";
+
+/// Everything that is missing, and why.
+const REASONS: &[(&str, &str)] = &[
+    (
+        "BGREWRITEAOF, BGSAVE, LASTSAVE, SAVE",
+        "Replicas write their logs and checkpoints by themselves, and there is no `dump.rdb` for a script to copy. Use `electrode backup`, or `redis-cli --rdb`.",
+    ),
+    (
+        "ACL SAVE, CONFIG REWRITE",
+        "ACL SETUSER and CONFIG SET already store [users and settings](settings.md) in the group.",
+    ),
+    (
+        "CLIENT PAUSE, CLIENT UNPAUSE, FAILOVER",
+        "Every replica takes writes, so a pause at one would stop none. `electrode transfer-primary` needs no pause.",
+    ),
+    (
+        "CLIENT IMPORT-SOURCE, MIGRATE, REPLICAOF, RESTORE-ASKING, SLAVEOF",
+        "`electrode import` and `electrode export` move data between servers. A cluster moves whole slots.",
+    ),
+    (
+        "CLUSTER ADDSLOTS, CLUSTER ADDSLOTSRANGE, CLUSTER BUMPEPOCH, CLUSTER DELSLOTS, CLUSTER DELSLOTSRANGE, CLUSTER FAILOVER, \
+         CLUSTER FLUSHSLOT, CLUSTER FLUSHSLOTS, CLUSTER FORGET, CLUSTER LINKS, CLUSTER MEET, CLUSTER REPLICATE, CLUSTER SAVECONFIG, \
+         CLUSTER SET-CONFIG-EPOCH, CLUSTER SYNCSLOTS",
+        "There is no cluster bus. The configuration file and `electrode cluster` [manage a cluster](../cluster.md).",
+    ),
+    (
+        "COMMANDLOG GET LARGE-REPLY, COMMANDLOG GET LARGE-REQUEST, COMMANDLOG LEN LARGE-REPLY, COMMANDLOG LEN LARGE-REQUEST, \
+         COMMANDLOG RESET LARGE-REPLY, COMMANDLOG RESET LARGE-REQUEST, LATENCY DOCTOR, LATENCY GRAPH, MEMORY DOCTOR",
+        "There is only the slow log, and no latency monitor. Use the [metrics](metrics.md) and `electrode doctor`.",
+    ),
+    (
+        "MEMORY MALLOC-STATS, MEMORY PURGE",
+        "They control jemalloc. A replica returns free memory by itself.",
+    ),
+    (
+        "MODULE LOAD, MODULE LOADEX, MODULE UNLOAD",
+        "There are no modules.",
+    ),
+    ("SHUTDOWN", "Send SIGTERM, or use the service manager."),
+    (
+        "DEBUG, LOLWUT, PFDEBUG, PFSELFTEST, SCRIPT DEBUG",
+        "They show Valkey's internals, or stop the server for a debugger.",
+    ),
+];
 
 /// Our COMMAND DOCS names no subcommands of these.
 const WITHOUT_DOCS: &[&str] = &["MEMORY", "OBJECT", "XGROUP", "XINFO"];
@@ -65,10 +109,10 @@ fn the_reference_lists_every_command_and_option_that_only_valkey_has() {
     };
     let mut pair = Pair::new(&mut valkey, false);
     let [ours, theirs] = pair.call(0, &["command", "docs"]).each_ref().map(commands);
-    let mut page = HEAD.to_owned();
+    let mut absent = BTreeSet::new();
     for (command, wanted) in &theirs {
         let Some(known) = ours.get(command) else {
-            page += &format!("| {command} | the command |\n");
+            absent.insert(command.clone());
             continue;
         };
         // A missing subcommand stands for its options. Some commands name a subcommand as a token of their arguments.
@@ -77,18 +121,21 @@ fn the_reference_lists_every_command_and_option_that_only_valkey_has() {
                 .split_once(' ')
                 .is_none_or(|(name, option)| known.contains(name) && !known.contains(option))
         };
-        let missing: Vec<&str> = wanted
-            .difference(known)
-            .filter(is_listed)
-            .filter(|token| {
-                !(WITHOUT_DOCS.contains(&&command[..]) && has(&mut pair, command, token))
-            })
-            .map(String::as_str)
-            .collect();
-        if !missing.is_empty() {
-            page += &format!("| {command} | {} |\n", missing.join(", "));
-        }
+        let missing = wanted.difference(known).filter(is_listed).filter(|token| {
+            !(WITHOUT_DOCS.contains(&&command[..]) && has(&mut pair, command, token))
+        });
+        absent.extend(missing.map(|token| format!("{command} {token}")));
     }
+    let explained = REASONS.iter().flat_map(|(names, _)| names.split(", "));
+    assert_eq!(
+        absent,
+        explained.map(str::to_owned).collect(),
+        "add it, or give it a reason"
+    );
+    let rows = REASONS
+        .iter()
+        .map(|(names, why)| format!("| {names} | {why} |\n"));
+    let page = HEAD.to_owned() + &rows.collect::<String>();
     if std::env::var("GOLDEN").is_ok_and(|golden| golden == "write") {
         std::fs::write(PAGE, &page).unwrap();
     }

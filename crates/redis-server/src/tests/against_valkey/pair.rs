@@ -71,10 +71,25 @@ impl Pair<'_> {
         pair
     }
 
+    /// Gives both a user beside `default`.
+    pub(super) fn add_user(&mut self, name_and_rules: &str) {
+        let users = format!("user default on nopass ~* &* +@all\nuser {name_and_rules}");
+        self.lab.admin(&["acl", "load", &users]);
+        self.lab.settle();
+        let words = ["acl", "setuser"]
+            .into_iter()
+            .chain(name_and_rules.split(' '));
+        self.valkey.call::<()>(&words.collect::<Vec<_>>()).unwrap();
+    }
+
     /// The reply here and there.
     pub(super) fn call(&mut self, client: usize, words: &[&str]) -> [Value; 2] {
-        let words = words.iter().map(|word| (*word).to_owned()).collect();
-        let replies = self.exchange(client, &[words]).swap_remove(client);
+        let command = words.iter().map(|word| (*word).to_owned()).collect();
+        let replies = self.exchange(client, &[command]).swap_remove(client);
+        assert!(
+            replies.iter().all(|it| it.len() == 1),
+            "{words:?}: {replies:?}"
+        );
         replies.map(|mut replies| replies.remove(0))
     }
 
@@ -108,11 +123,6 @@ impl Pair<'_> {
                     quiet_rounds = 0;
                 }
             }
-        }
-        // A blocked client whose key had another type has lost its place, and tries again after a while.
-        let is_served = |other: usize| other != client && !outputs[other].is_empty();
-        if (0..CLIENTS).any(is_served) {
-            self.lab.wait(100);
         }
         let both = self.ours.iter().zip(outputs);
         both.map(|(ours, theirs)| [ours.take(), theirs].map(|bytes| Value::parse_all(&bytes)))

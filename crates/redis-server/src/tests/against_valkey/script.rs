@@ -162,7 +162,10 @@ impl Script {
     fn on_data(&mut self) -> Words {
         let mut words = self.random.command(&self.data);
         // From a counter that was set beyond the stream's end, Redis 7 computes a lag, and Valkey doesn't.
-        while is_checked_later(&words) || words.iter().any(|word| word == "entriesread") {
+        while is_checked_later(&words)
+            || words.iter().any(|word| word == "entriesread")
+            || self.has_notifications && sets_expired_string(&words)
+        {
             words = self.random.command(&self.data);
         }
         if self.random.below(8) == 0 {
@@ -212,10 +215,20 @@ impl Script {
         if modes.contains(&Mode::Popping) && commands[0].iter().any(|word| word == "setid") {
             commands[0] = vec!["ping".into()];
         }
+        // When one transaction fills the keys of several clients, several orders are right.
+        let poppers = modes.iter().filter(|mode| **mode == Mode::Popping);
+        if commands[0][0] == "exec" && poppers.count() > 1 {
+            commands[0][0] = "discard".into();
+        }
+        // A change of a stream's groups aborts a transaction only here.
+        if commands[0][0] == "watch" {
+            let streams = commands[0].iter_mut().filter(|key| key.starts_with('q'));
+            streams.for_each(|key| *key = "s0".into());
+        }
         if let Some(at) = commands.iter().position(may_block) {
             commands.truncate(at + 1);
             // One client stays free to end the others' waits.
-            if free.len() == 1 {
+            if free.len() == 1 && modes[client] != Mode::InTransaction {
                 let id = format!("{ID_OF}{}", blocked[0]);
                 commands = vec![["client", "unblock", &id].map(String::from).into()];
             }
@@ -237,6 +250,16 @@ fn is_checked_later(words: &Words) -> bool {
         "bitpos" => !(least(3, i64::MIN) && least(4, i64::MIN)),
         _ => false,
     }
+}
+
+/// Valkey has no event `set` for such a string, and Redis 7 has.
+fn sets_expired_string(words: &Words) -> bool {
+    let has_passed = |pair: &[String]| match (&pair[0][..], pair[1].len()) {
+        ("pxat", digits) => digits < 13,
+        ("exat", digits) => digits < 10,
+        _ => false,
+    };
+    ["set", "msetex"].contains(&&words[0][..]) && words.windows(2).any(has_passed)
 }
 
 /// Whether a blocked XREAD gets the same from this pipeline here and there. Here it may also get the entries of a second

@@ -115,6 +115,7 @@ impl Value {
                     .collect();
             }
             "hello" => items.clear(),
+            "zunion" | "zinter" => items.iter_mut().for_each(drop_sign_of_zero),
             "xinfo" => hide_fields(&mut items),
             // Each pending entry has its idle time.
             "xpending" if words.len() > 3 => items.iter_mut().for_each(|entry| {
@@ -152,4 +153,15 @@ fn hide_fields(items: &mut [Value]) {
         is_hidden = hides_next;
     }
     items.as_chunks_mut::<2>().0.sort();
+}
+
+/// Valkey keeps the sign of a score of zero only until it stores the score.
+fn drop_sign_of_zero(item: &mut Value) {
+    match item {
+        Value::List(_, inner) => inner.iter_mut().for_each(drop_sign_of_zero),
+        Value::Line(text) | Value::Text(text) if text.trim_start_matches(',') == "-0" => {
+            text.retain(|it| it != '-')
+        }
+        _ => {}
+    }
 }
