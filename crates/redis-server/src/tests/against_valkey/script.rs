@@ -113,6 +113,25 @@ geosearch $p bypolygon 4|4|4|2|5|x $o $o $o $o $o $o $o $o count:$n? desc?
 geosearchstore $p $p bypolygon 3 $o $o $o $o $o $o
 ";
 
+/// The life of one stream's consumer groups. Its steps are too rare among all shapes.
+const CONSUMERS: &str = "
+xadd q0 5-* $m $v
+xadd q0 5-* $m $v
+xadd q0 5-* $m $v
+xadd q0 maxlen 1|2|3|5 5-* $m $v
+xtrim q0 maxlen 0|1|2|3
+xdel q0 5-0|5-1|5-2|5-3|5-5|5-8|5-13|5-21
+xgroup create q0 g1|g2 0|$ mkstream
+xreadgroup group g1|g2 c1|c2 count:1|count:2? noack? block:0? streams q0 >
+xreadgroup group g1|g2 c1|c2 streams q0 0
+xack q0 g1|g2 5-0|5-1|5-2|5-3 5-4|5-5|5-6|5-7
+xautoclaim q0 g1|g2 c1|c2 0 - count:2?
+xread block 0 streams q0 $
+xinfo groups q0
+xinfo groups q0
+xpending q0 g1|g2
+";
+
 fn lines(text: &'static str) -> impl Iterator<Item = &'static str> {
     text.trim().lines()
 }
@@ -142,8 +161,12 @@ impl Script {
                 || shape.starts_with("swapdb")
                 || classes.iter().any(|class| shape.contains(class))
         };
+        let data = match random.below(8) {
+            0 => lines(CONSUMERS).collect(),
+            _ => all.filter(is_wanted).collect(),
+        };
         Script {
-            data: all.filter(is_wanted).collect(),
+            data,
             has_notifications: random.below(3) == 0,
             mover: None,
             random,
