@@ -15,8 +15,8 @@ use super::Replica;
 use super::shards::{machine_of, of_shard};
 use crate::member::config_and_key;
 
-/// The pause between two looks at the group. It doubles with each request for the lead, up to the second value, so
-/// that a replica which keeps losing it does little harm.
+/// The pause between two looks at the group. It doubles with each request that changes the view, up to the second value, so
+/// that a replica which keeps losing the lead does little harm.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(512)];
 
 /// How long the group may take to reply, with the default timeouts.
@@ -47,7 +47,7 @@ pub(super) fn start(arguments: &Replica) -> io::Result<()> {
         .map(drop)
 }
 
-/// Returns whether this replica has asked for the lead.
+/// Returns whether this replica has asked for the lead, and the view may have changed for that.
 fn take_lead(
     (config, key_file): (&Option<PathBuf>, &Option<PathBuf>),
     (machine, shard, own): (&Path, u16, ReplicaId),
@@ -71,19 +71,24 @@ fn take_lead(
     {
         return Ok(false);
     }
-    let answers = ask_group(&addresses, None, timeout)?;
-    let report = answers
-        .iter()
-        .filter_map(|it| it.report.as_ref().ok())
-        .find(|it| it.index == own.0);
-    if !report
-        .is_some_and(|it| it.is_ready() && it.role != "primary" && !it.stopping && !it.disk_hangs)
-    {
+    let own_report = || -> Result<_> {
+        let answers = ask_group(&addresses, None, timeout)?.into_iter();
+        Ok(answers
+            .filter_map(|it| it.report.ok())
+            .find(|it| it.index == own.0))
+    };
+    let Some(before) = own_report()?
+        .filter(|it| it.is_ready() && it.role != "primary" && !it.stopping && !it.disk_hangs)
+    else {
         return Ok(false);
-    }
+    };
     match group.hand_over(Some(own), timeout) {
         Ok(_) => {
             tracing::info!("this replica has taken the lead, so that the primaries are spread")
+        }
+        // A busy group may refuse for a while. That has disturbed nobody.
+        Err(error) if own_report()?.is_some_and(|it| it.view == before.view) => {
+            return Err(error.into());
         }
         Err(error) => {
             tracing::info!("this replica should lead, so that the primaries are spread: {error}")
