@@ -28,9 +28,10 @@ const CALLS: &str = "set K v get, bitfield K get u1 0, bitfield K set u1 0 1, bi
     spublish news:a m, ssubscribe news:a abc, psubscribe news:*, psubscribe a?c, psubscribe *";
 
 /// Newer than Redis 7.0, which Debian has; or only in Sentinel.
-const NEWER: [&str; 4] = [
+const NEWER: [&str; 5] = [
     "client|no-touch",
     "client|setinfo",
+    "commandlog",
     "script|show",
     "sentinel",
 ];

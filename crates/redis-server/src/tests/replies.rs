@@ -146,3 +146,18 @@ fn a_number_with_a_leading_zero_is_refused_as_in_redis() {
         format!("+OK +QUEUED *1 {refusal}$1 v ")
     );
 }
+
+#[test]
+fn the_lag_returns_to_zero_after_a_group_has_passed_a_deleted_entry() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    let adds: String = (1..=4).map(|id| format!("xadd q {id} a b\r\n")).collect();
+    lab.say(&client, adds.as_bytes());
+    lab.say(
+        &client,
+        b"xgroup create q g 0\r\nxreadgroup group g c count 1 streams q >\r\nxdel q 2\r\n",
+    );
+    lab.say(&client, b"xreadgroup group g c streams q >\r\n");
+    let groups = lab.say(&client, b"xinfo groups q\r\n");
+    assert!(groups.ends_with("entries-read :4 $3 lag :0 "), "{groups}");
+}

@@ -372,18 +372,24 @@ fn give(space: &mut Keyspace, call: &Call<'_>, given: &Given<'_>, pends: bool) -
     space.change(given.key, |stream: &mut Stream| {
         see(stream, group, consumer, now);
         if let (true, Some(last)) = (given.new, given.entries.last().copied()) {
-            // The entries that a trim has taken from the group count as read, or its lag would never return to 0.
-            let has_skipped = call.level() >= level::SAFE_DEFAULTS
-                && stream
-                    .group(group)
-                    .is_some_and(|group| group.last < stream.first_id());
-            let count = |read: Option<u64>, id: &Id| match read {
-                Some(read) if !stream.has_gap_from(*id) => Some(read.saturating_add(1)),
-                _ => stream.added_up_to(*id),
+            // From level 7 on, entries that the group has skipped count as read, or its lag would never return to 0.
+            let count = |(read, before): (Option<u64>, Id), id: &Id| {
+                let next = read.map(|read| read.saturating_add(1));
+                let read = if call.level() >= level::SAFE_DEFAULTS {
+                    let has_skipped =
+                        before < stream.first_id() || stream.has_deletion_from(before);
+                    (next.filter(|_| !has_skipped)).or_else(|| stream.estimate_up_to(*id))
+                } else {
+                    (next.filter(|_| !stream.has_gap_from(*id))).or_else(|| stream.added_up_to(*id))
+                };
+                (read, *id)
             };
-            let before = stream.entries_read(group).filter(|_| !has_skipped);
-            let read =
-                (call.level() >= level::BATCHES).then(|| given.entries.iter().fold(before, count));
+            let before = (
+                stream.entries_read(group),
+                stream.group(group).unwrap_or_default().last,
+            );
+            let read = (call.level() >= level::BATCHES)
+                .then(|| given.entries.iter().fold(before, count).0);
             stream.set_group_read(group, Group { last }, read.flatten());
         }
         for id in given.entries.iter().filter(|_| pends) {

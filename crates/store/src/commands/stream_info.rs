@@ -133,13 +133,13 @@ fn progress(stream: &Stream, name: &[u8], call: &mut Call<'_>) -> Done {
         (number(added.saturating_sub(lag as u64)), number(lag))
     } else {
         let read = stream.entries_read(name);
-        let exact = read.filter(|_| added > 0 && !stream.has_gap_from(last));
-        // Valkey estimates nothing across a deleted entry, even the first one.
-        let is_before_deleted = call.level() >= level::SAFE_DEFAULTS
-            && stream.len() > 0
-            && last != Id::MIN
-            && last < stream.head().deleted;
-        let lag = exact.or_else(|| stream.added_up_to(last).filter(|_| !is_before_deleted));
+        let lag = if call.level() >= level::SAFE_DEFAULTS {
+            let exact = read.filter(|_| added > 0 && !stream.has_deletion_from(last));
+            exact.or_else(|| stream.estimate_up_to(last))
+        } else {
+            let exact = read.filter(|_| added > 0 && !stream.has_gap_from(last));
+            exact.or_else(|| stream.added_up_to(last))
+        };
         let lag = lag.map(|read| i128::from(added) - i128::from(read));
         (
             read.map_or(Answer::Null, number),

@@ -508,6 +508,18 @@ impl Stream {
         is_known.then(|| head.added.saturating_sub(len) + u64::from(id == first))
     }
 
+    /// As [`Stream::has_gap_from`] at level 7, where a deleted entry also counts after a trim has passed it.
+    pub(crate) fn has_deletion_from(&self, id: Id) -> bool {
+        let deleted = self.head().deleted;
+        deleted != Id::MIN && id <= deleted && self.len() > 0
+    }
+
+    /// As [`Stream::added_up_to`] at level 7. Like Valkey, it estimates nothing across a deleted entry.
+    pub(crate) fn estimate_up_to(&self, id: Id) -> Option<u64> {
+        let is_before_deleted = self.len() > 0 && id != Id::MIN && id < self.head().deleted;
+        self.added_up_to(id).filter(|_| !is_before_deleted)
+    }
+
     /// The names of the groups.
     pub(crate) fn groups(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let groups = self.beginning(&[keys::GROUP]);
