@@ -1,7 +1,5 @@
 //! The random commands of a seed. Each seed uses few keys of one or two types, so that its commands meet.
 
-use std::collections::BTreeSet;
-
 use electrode_test_commands::{Random, SHAPES, VALKEY_9_SHAPES};
 
 use super::Words;
@@ -285,16 +283,12 @@ fn sets_expired_string(words: &Words) -> bool {
     ["set", "msetex"].contains(&&words[0][..]) && words.windows(2).any(has_passed)
 }
 
-/// Whether a blocked XREAD gets the same from this pipeline here and there. Here it may also get the entries of a second
-/// stream, and it sees only the end of a pipeline that has a script or replaces a stream.
+/// Whether a blocked XREAD gets the same from this pipeline here and there. Here it may also get the entry of a second
+/// XADD, and it sees only the end of a pipeline that has a script or replaces a stream.
 fn has_one_moment_for_readers(commands: &[Words]) -> bool {
     let replaces = ["eval", "swapdb", "rename", "renamenx", "copy", "move"];
-    let streams: BTreeSet<_> = commands
-        .iter()
-        .filter(|it| it[0] == "xadd")
-        .map(|it| &it[1])
-        .collect();
-    streams.len() < 2 && !commands.iter().any(|it| replaces.contains(&&it[0][..]))
+    let additions = commands.iter().filter(|it| it[0] == "xadd").count();
+    additions < 2 && !commands.iter().any(|it| replaces.contains(&&it[0][..]))
 }
 
 fn may_block(words: &Words) -> bool {
