@@ -131,10 +131,13 @@ pub(crate) fn run(arguments: Client) -> ExitCode {
         problem,
         Problem::Request(RequestError::DeadlineUnknown { .. } | RequestError::NotSent { .. })
     );
-    let encrypts =
-        || Config::load(config_path(arguments.config.clone())).is_ok_and(|config| config.encrypt);
-    if is_silent && encrypts() {
-        words += ". Is the group running, with this key?";
+    if is_silent && let Ok(config) = Config::load(config_path(arguments.config.clone())) {
+        let resolver = electrode_config::Resolver::new(&config).ok();
+        if let Some(failure) = resolver.as_ref().and_then(|it| it.failures().first()) {
+            words += &format!(". {failure}: {}", crate::member::NAME_REMEDY);
+        } else if config.encrypt {
+            words += ". Is the group running, with this key?";
+        }
     }
     printer.problem(&words, unknown);
     ExitCode::from(match problem {

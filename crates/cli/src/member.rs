@@ -117,11 +117,15 @@ pub(crate) fn config_and_keys(
     Ok((config, keys))
 }
 
+/// What to do about a name that doesn't resolve.
+pub(crate) const NAME_REMEDY: &str =
+    "correct that line, DNS or /etc/hosts, or start the container with that name";
+
 /// Resolves the group's names. One that doesn't resolve is a replica that is down, and only a warning.
 pub(crate) fn resolver(config: &Config) -> Result<Resolver, ResolveError> {
     let resolver = Resolver::new(config)?;
     for failure in resolver.failures() {
-        eprintln!("warning: {failure}");
+        eprintln!("warning: {failure}; {NAME_REMEDY}");
     }
     Ok(resolver)
 }

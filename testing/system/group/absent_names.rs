@@ -125,6 +125,8 @@ fn a_group_without_any_name_is_down_for_commands() {
         outputs.map(|output| output.status.code()).collect()
     };
     let without_names = codes(&group);
+    let error = String::from_utf8(group.run(commands[3]).stderr).unwrap();
+    assert!(error.contains("config.txt:1: can't resolve"), "{error}");
     publish(&group, &[0, 1, 2]);
     assert_eq!(without_names, codes(&group));
     assert!(!without_names.contains(&Some(0)), "{without_names:?}");

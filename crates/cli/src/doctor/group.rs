@@ -53,7 +53,8 @@ fn examine_shards(group: &Group<'_>) -> anyhow::Result<Vec<Finding>> {
 }
 
 fn unresolved_name(failure: &ResolveError) -> Finding {
-    Finding::note("names", failure.to_string()).remedy("start that replica, or correct its name")
+    let detail = format!("{failure}. A new group serves only once all names resolve");
+    Finding::note("names", detail).remedy(crate::member::NAME_REMEDY)
 }
 
 fn native_port(answers: &[Answer]) -> Finding {

@@ -107,7 +107,9 @@ impl AddressSearch {
                 Attempt::Missing(missing) => missing,
             };
             for failure in missing.iter().filter(|failure| !logged.contains(*failure)) {
-                tracing::warn!("{failure}; waiting for that name");
+                tracing::warn!(
+                    "{failure}; waiting for that name. Add it to DNS or /etc/hosts, or correct that line and restart"
+                );
             }
             let now = clock::now();
             supervisor.status(now, &format!("waiting for a name: {}", missing[0]));
