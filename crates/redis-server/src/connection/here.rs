@@ -350,7 +350,10 @@ pub(super) fn subcommand(
     let parent = command.name;
     let Some(sub) = command.subcommands.iter().find(named) else {
         let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
-        return Err(format!("ERR unknown subcommand '{name}' of {parent}"));
+        let has_help = command.subcommands.iter().any(|sub| sub.name == "help");
+        let hint = has_help.then(|| format!(". Try {} HELP.", parent.to_uppercase()));
+        let end = hint.unwrap_or_else(|| format!(" of {parent}"));
+        return Err(format!("ERR unknown subcommand '{name}'{end}"));
     };
     if sub.accepts(words.len()) {
         Ok(Some(sub))

@@ -463,7 +463,7 @@ fn clients_find_out_about_the_server_and_themselves() {
         ("client id", ":1"),
         (
             "client pause 1",
-            "-ERR unknown subcommand 'pause' of client",
+            "-ERR unknown subcommand 'pause'. Try CLIENT HELP.",
         ),
         (
             "client setname",
