@@ -129,7 +129,11 @@ pub(crate) fn run(arguments: Client) -> ExitCode {
     // A replica ignores what it can't decrypt.
     let is_silent = matches!(
         problem,
-        Problem::Request(RequestError::DeadlineUnknown { .. } | RequestError::NotSent { .. })
+        Problem::Request(
+            RequestError::DeadlineUnknown { .. }
+                | RequestError::NotSent { .. }
+                | RequestError::Unavailable { .. }
+        )
     );
     if is_silent && let Ok(config) = Config::load(config_path(arguments.config.clone())) {
         let resolver = electrode_config::Resolver::new(&config).ok();
