@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use electrode_store::rdb::{self, Summary, libraries};
+use electrode_store::rdb::{self, Summary, has_signature, libraries};
 
 use super::commands::{CutOff, Writes};
 use super::local::Local;
@@ -20,7 +20,7 @@ impl Local {
         let bar = progress::bar("reading", file.metadata()?.len());
         let mut file = BufReader::with_capacity(256 << 10, bar.wrap_read(file));
         let mut batch = Batch::default();
-        if is_rdb(file.fill_buf()?) {
+        if has_signature(file.fill_buf()?) {
             let import = rdb::Import {
                 is_preamble: true,
                 ..arguments.unexpired()
@@ -70,10 +70,6 @@ fn with_remedy(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-fn is_rdb(start: &[u8]) -> bool {
-    start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")
-}
-
 /// The files of the AOF at this path, in order; `None` if it is an RDB file, or neither.
 pub(super) fn files(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     let is_manifest = |path: &Path| path.extension().is_some_and(|it| it == "manifest");
@@ -108,7 +104,7 @@ pub(super) fn files(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     let mut start = Vec::new();
     File::open(path)?.take(512).read_to_end(&mut start)?;
     let has_commands = |field: &[u8]| field == b"\x0caof-preamble\xc0\x01";
-    let is_aof = match is_rdb(&start) {
+    let is_aof = match has_signature(&start) {
         true => start.windows(15).any(has_commands) || name.ends_with(".aof"),
         false => start.starts_with(b"*") || start.starts_with(b"#TS:"),
     };

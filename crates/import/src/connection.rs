@@ -105,8 +105,8 @@ impl Connection {
     fn announce(&mut self) -> Result<()> {
         // The first lets Redis skip its disk, and the second keeps a stream through its failovers.
         self.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
-        // Without this, Valkey sends an older format, and gives up at a hash field with a TTL.
-        self.call(&[b"REPLCONF", b"version", b"9.0.0"]).map(drop)
+        // Without this, Valkey sends an older format, and gives up at a hash field with a TTL or a path hash.
+        self.call(&[b"REPLCONF", b"version", b"9.2.0"]).map(drop)
     }
 
     /// The server's data, by SYNC, in a temporary file without a name.

@@ -24,7 +24,7 @@ use crc::{CRC_64_REDIS, Crc, Table};
 pub(crate) use builder::{Builder, Item};
 pub use digest::KeyDigest;
 pub use export::{Export, Selection};
-pub use import::{Import, Restore, Summary};
+pub use import::{Import, Restore, Summary, has_signature};
 pub(crate) use write::fields as fields_of_entry;
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -67,6 +67,7 @@ mod kind {
     pub(crate) const SET_LISTPACK: u8 = 20;
     pub(crate) const STREAM_3: u8 = 21;
     pub(crate) const VALKEY_HASH_WITH_TTLS: u8 = 22;
+    pub(crate) const VALKEY_PATH_HASH: u8 = 23;
     pub(crate) const HASH_WITH_TTLS: u8 = 24;
     pub(crate) const HASH_LISTPACK_WITH_TTLS: u8 = 25;
     pub(crate) const STREAM_4: u8 = 26;
@@ -76,6 +77,7 @@ mod kind {
 
 /// The byte in front of a file's other records.
 mod opcode {
+    pub(crate) const VALKEY_COMMAND: u8 = 242;
     pub(crate) const SLOT_INFO: u8 = 244;
     pub(crate) const FUNCTION: u8 = 245;
     pub(crate) const MODULE_AUX: u8 = 247;
@@ -119,6 +121,14 @@ pub enum Problem {
     /// It doesn't start as an RDB file does.
     #[error("this is not an RDB file")]
     NoRdb,
+    /// Valkey has compressed all of it.
+    #[error(
+        "the file is compressed as a whole; import from the running server, or set `rdbcompression yes` and save it again"
+    )]
+    Compressed,
+    /// It is the stream of a forkless synchronisation, with commands between its keys.
+    #[error("the file has commands of a forkless synchronisation; let the server SAVE it again")]
+    Forkless,
     /// It ends too early.
     #[error("the file is truncated; copy or save it again")]
     Truncated,
@@ -128,7 +138,7 @@ pub enum Problem {
     /// Bytes follow the checksum.
     #[error("data follows the end of the RDB")]
     Trailing,
-    /// A value has a type of this name, which the store lacks: an array, or a module's.
+    /// A value has a type of this name, which the store lacks: an array, a path hash, or a module's.
     #[error(
         "the value has the type {0}, which isn't supported; --skip-type {0} leaves out such keys"
     )]

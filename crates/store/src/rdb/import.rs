@@ -27,6 +27,17 @@ const MAX_ELEMENT_BYTES: usize = MAX_REDIS_VALUE_BYTES - 1024;
 /// A string that no command can carry is sent in segments of so many bytes.
 const SEGMENT_BYTES: usize = 512 << 10;
 
+/// The start of a file that Valkey has written with `rdbcompression lz4` or `zstd`.
+const COMPRESSED: &[u8] = b"VCS\x01";
+
+/// Whether a file that starts so is an RDB file.
+#[must_use]
+pub fn has_signature(start: &[u8]) -> bool {
+    [&b"REDIS"[..], b"VALKEY", COMPRESSED]
+        .iter()
+        .any(|signature| start.starts_with(signature))
+}
+
 /// How a file is imported.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Import<'a> {
@@ -227,6 +238,9 @@ impl Import<'_> {
 impl Reader<'_> {
     fn version(&mut self) -> Read<u16> {
         let header: [u8; 9] = self.input.array()?;
+        if header.starts_with(COMPRESSED) {
+            return Err(Problem::Compressed);
+        }
         let digits = header
             .strip_prefix(b"REDIS")
             .or(header.strip_prefix(b"VALKEY"));
@@ -266,6 +280,9 @@ impl Reader<'_> {
                 opcode::FUNCTION => {
                     self.summary.libraries.push(input.string()?);
                     self.summary.functions += 1;
+                }
+                opcode::VALKEY_COMMAND if version > VALKEY_VERSION => {
+                    return Err(Problem::Forkless);
                 }
                 kind @ 0..128 => {
                     let expires = expires.take().map(|time| u64::try_from(time).unwrap_or(0));

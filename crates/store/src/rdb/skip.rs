@@ -1,4 +1,4 @@
-//! Names and skips what the store lacks: the data of modules, and the arrays of Redis 8.8.
+//! Names and skips what the store lacks: the data of modules, the arrays of Redis 8.8, and the path hashes of Valkey 9.2.
 
 use super::input::Input;
 use super::{Problem, Read, VALKEY_VERSION, kind};
@@ -14,6 +14,7 @@ pub(super) fn unsupported(input: &mut Input<'_>, kind: u8, version: u16) -> Read
         kind::ARRAY if (VERSION_WITH_ARRAYS..VALKEY_VERSION).contains(&version) => {
             Some("array".into())
         }
+        kind::VALKEY_PATH_HASH if version > VALKEY_VERSION => Some("pathhash".into()),
         _ => None,
     })
 }
@@ -22,6 +23,7 @@ pub(super) fn unsupported(input: &mut Input<'_>, kind: u8, version: u16) -> Read
 pub(super) fn value(input: &mut Input<'_>, kind: u8) -> Read {
     match kind {
         kind::ARRAY => array(input),
+        kind::VALKEY_PATH_HASH => path_hash(input),
         _ => module_data(input),
     }
 }
@@ -58,6 +60,17 @@ fn array(input: &mut Input<'_>) -> Read {
             (_, 0 | 3) => drop(input.string()?),
             (_, 1 | 2) => _ = input.array::<8>()?,
             _ => return Err(Problem::Damaged("invalid element of an array")),
+        }
+    }
+    Ok(())
+}
+
+/// The number of paths, and each path with its number of fields, and their names and values.
+fn path_hash(input: &mut Input<'_>) -> Read {
+    for _ in 0..input.number()? {
+        input.string()?;
+        for _ in 0..input.number()? {
+            let _field = (input.string()?, input.string()?);
         }
     }
     Ok(())

@@ -309,7 +309,8 @@ fn what_the_store_lacks_is_refused_by_name() {
         7,
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x02\x07\0",
     );
-    for (file, name) in [(array, "array"), (module, "ReJSON-RL")] {
+    let paths = file_of("VALKEY081", 23, b"\x01\x02/a\x02\x01f\x01v\x01g\x01w");
+    for (file, name) in [(array, "array"), (module, "ReJSON-RL"), (paths, "pathhash")] {
         assert!(refusal(&file).contains(&format!("--skip-type {name}")));
         let skipped_types = &[name.to_owned()];
         let summary = check(
@@ -321,6 +322,8 @@ fn what_the_store_lacks_is_refused_by_name() {
         );
         assert_eq!(summary.unwrap().skipped, [(name.to_owned(), 1)].into());
     }
+    assert!(refusal(b"VCS\x01\x01\0\x01\x04\x22\x4d\x18").contains("rdbcompression yes"));
+    assert!(refusal(b"VALKEY081\xf2*1\r\n").contains("forkless"));
     assert!(refusal(&file_of("REDIS0009", 99, b"")).contains("type 99"));
     assert!(refusal(b"REDIS0009\xfe\x10\0\x01k\x01v").contains("database 16"));
     assert!(refusal(b"set key value\n").contains("not an RDB file"));
