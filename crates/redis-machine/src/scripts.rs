@@ -315,8 +315,8 @@ impl Run {
                 results.push(Outcome::Refused(&error));
                 continue;
             }
-            if !self.stage().is_unchanged(&unit) {
-                results.push(Outcome::Aborted);
+            if let Some(outcome) = self.stage().failure_of_guards(&unit) {
+                results.push(outcome);
                 continue;
             }
             if !self.stage().begin_unit(&unit) {

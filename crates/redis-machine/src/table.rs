@@ -6,6 +6,7 @@ pub mod syntax;
 
 use std::sync::LazyLock;
 
+use electrode_store::batch::Condition;
 use electrode_store::command::{Access, Categories, Command, Flags, Group, counted_keys};
 use electrode_store::{commands, level};
 
@@ -342,12 +343,16 @@ const COMMANDS: &[(Command, Place)] = &[
     ),
     here(
         Here::Exec,
-        transaction(
+        Command::new(
             "exec",
+            -1,
+            Group::Transactions,
             "1.2.0",
-            "Executes the commands since MULTI in one step.",
+            "Executes the commands since MULTI in one step, perhaps under conditions.",
         )
-        .with(Flags::UNQUEUED),
+        .with(HERE.union(Flags::UNQUEUED))
+        .keys_by(|words| Condition::keys(words))
+        .needs(Access::Read),
     ),
     primary(
         AtPrimary::Call { only_reads: false },

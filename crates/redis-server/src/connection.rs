@@ -433,6 +433,10 @@ impl Connection {
                     if ErrorKind::of(&error) == ErrorKind::NoPermission {
                         self.log_denial(service, command, words);
                     }
+                    if command.name == "exec" && self.transaction.is_some() {
+                        self.refuse_exec(service, &error);
+                        return true;
+                    }
                 }
                 self.refuse(&error);
                 return true;
@@ -486,8 +490,8 @@ impl Connection {
             Handling::Here if place == Place::Here(Here::Multi) => {
                 self.run_as(service, command, Connection::multi)
             }
-            Handling::Here if place == Place::Here(Here::Exec) => {
-                self.run_as(service, command, Connection::exec)
+            Handling::Here if place == Place::Here(Here::Exec) && words.len() == 1 => {
+                self.run_as(service, command, |it, service| it.exec(service, &[]))
             }
             Handling::Here => {
                 let call = Call::new(words);

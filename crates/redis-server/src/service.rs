@@ -36,7 +36,7 @@ use electrode_redis_machine::settings::{
 
 pub(crate) use metrics::Metric;
 pub(crate) use nodes::{Listed, NOT_JOINED, shard_id};
-pub(crate) use statistics::Statistics;
+pub(crate) use statistics::{SLOW_AFTER, SLOW_KEPT, Statistics};
 pub(crate) use topology::{Node, Role, Topology};
 
 /// Most bytes of all connections' long commands, transactions and unread input together.
@@ -400,10 +400,10 @@ impl Service {
             ("replica-read-only", "no".to_owned()),
             ("slave-read-only", "no".to_owned()),
             ("save", String::new()),
-            ("slowlog-log-slower-than", statistics.slow_after.to_string()),
-            ("slowlog-max-len", statistics.slow_kept.to_string()),
             (OLD_SCRIPT_LIMIT, self.setting(SCRIPT_LIMIT)),
         ];
+        all.extend(SLOW_AFTER.map(|name| (name, statistics.slow_after.to_string())));
+        all.extend(SLOW_KEPT.map(|name| (name, statistics.slow_kept.to_string())));
         // `valkey-cli --cluster reshard` ends without it.
         all.extend((self.is_in_cluster).then(|| ("cluster-databases", "1".to_owned())));
         all.extend(SETTINGS.iter().map(|it| (it.name, self.setting(it.name))));

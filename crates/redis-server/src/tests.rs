@@ -3,6 +3,7 @@
 mod acl_against_redis;
 #[cfg(feature = "lua")]
 mod against_valkey;
+mod conditions;
 mod crowds;
 mod defaults;
 mod determinism;

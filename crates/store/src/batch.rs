@@ -18,12 +18,14 @@
 //! ```
 
 pub(crate) mod commands;
+mod conditions;
 
 use crate::pipeline::{put, take};
 use crate::users::Fingerprint;
 
 pub use commands::{CommandList, Commands, Words};
 use commands::{put_bytes, take_bytes};
+pub use conditions::Condition;
 
 /// The longest op, in bytes. One that doesn't fit a log entry is sent in [`parts`].
 pub const MAX_BYTES: usize = 256 << 20;
@@ -205,7 +207,8 @@ pub struct Unit<'a> {
     /// Bytes for all replicas: [`Event::Notice`](crate::watch::Event::Notice).
     pub notice: &'a [u8],
     /// Three words for each watched key: database (1), key, and version (8). A key that was absent
-    /// after N changes of the store has the version -N - 1.
+    /// after N changes of the store has the version -N - 1. From level 7 on, four words for each [`Condition`] follow:
+    /// database (1), key, whether it compares (1) and whether it wants a match (1), and the value.
     pub watched: CommandList<'a>,
     /// The commands.
     pub commands: CommandList<'a>,
@@ -320,7 +323,7 @@ pub enum Outcome<'a> {
         /// The items of their answers.
         answers: &'a [u8],
     },
-    /// A watched key had changed. Nothing was executed.
+    /// A watched key had changed, or a condition didn't hold. Nothing was executed.
     Aborted,
     /// Nothing was executed, and this is the error to answer.
     Refused(&'a str),

@@ -21,6 +21,7 @@ mod geo;
 mod glob;
 mod hashes;
 mod hyperloglog;
+mod increx;
 mod keys;
 mod lcs;
 mod list_moves;
@@ -117,6 +118,7 @@ const FAMILIES: &[&[Entry]] = &[
     expiry::COMMANDS,
     strings::COMMANDS,
     conditional::COMMANDS,
+    increx::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
     field_expiry::COMMANDS,

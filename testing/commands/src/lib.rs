@@ -5,6 +5,7 @@ mod shapes;
 mod workload;
 
 pub use shapes::{
-    HUGE, OWN_SHAPES, PAYLOAD_OF, REDIS_8_SHAPES, Random, SHAPES, VALKEY_9_SHAPES, all_shapes,
+    HUGE, OWN_SHAPES, PAYLOAD_OF, REDIS_8_SHAPES, Random, SHAPES, VALKEY_9_2_SHAPES,
+    VALKEY_9_SHAPES, all_shapes,
 };
 pub use workload::Workload;

@@ -207,6 +207,28 @@ delifeq $s a|$v
 msetex 1:$s:$v|2:$s:$v:$s:$v nx|xx? keepttl|ex:$r|px:$r|exat:9999999999|pxat:9999999999999?
 ";
 
+/// What Valkey 9.2 has added.
+pub const VALKEY_9_2_SHAPES: &str = "
+increx $s nx|xx? byint:$n? lbound:$n? ubound:$n? saturate? persist|ex:$r|px:$r|pxat:$w? enx?
+increx big byint 9223372036854775807|-9223372036854775808|5 lbound:9223372036854775800|ubound:-9223372036854775800? saturate?
+increx $s nx|xx? byfloat $d lbound:$d? ubound:$d? saturate? persist|ex:$r|exat:$w?
+increx $s ubound 3 ex 100000000 enx
+increx $s nx|byint|ex|saturate|enx|persist xx|byfloat|1|saturate|enx|persist
+move $k 0|1|1|x replace|replace|x
+sismember $t $m xx|xx|x
+zrange|zrevrange $z $n $n withscores? xx
+zrangebyscore|zrevrangebyscore $z $c $c xx limit:$n:$n?
+zrangebylex|zrevrangebylex $y $x $x xx
+zrangestore $z $z 0 1 xx
+set $s a|b|$v ifne:a|ifne:$v get?
+delex $s ifeq:a|ifne:a|ifeq:$v|ifne:$v
+xadd $q $i $m $v
+xgroup create $q g1|g2 0 mkstream
+xreadgroup group g1|g2 c1|c2 count 2 streams $q >
+xdelex $q keepref|delref|acked? ids:1:$i|ids:3:$i:$i:$i
+xackdel $q g1|g2 keepref|delref|acked? ids:1:$i|ids:4:$i:$i:$i:$i
+";
+
 /// The same for Redis 8. The digest is that of `a`.
 pub const REDIS_8_SHAPES: &str = "
 set $s a|b|$v ifeq:a|ifne:a|ifeq:$v|ifne:$v? get? keepttl|pxat:9999999999999?
@@ -217,8 +239,8 @@ digest $s
 xadd $q $i $m $v
 xgroup create $q g1|g2 0 mkstream
 xreadgroup group g1|g2 c1|c2 count 2 streams $q >
-xdelex $q keepref|delref|acked? ids:1:$i|ids:3:$i:$i:$i
-xackdel $q g1|g2 keepref|delref|acked? ids:1:$i|ids:4:$i:$i:$i:$i
+xdelex $q keepref|delref? ids:1:$i|ids:3:$i:$i:$i
+xackdel $q g1|g2 keepref|delref? ids:1:$i|ids:4:$i:$i:$i:$i
 xnack $q g1|g2 silent|fail|fatal ids:1:$i|ids:4:$i:$i:$i:$i force? retrycount:$n?
 xpending $q g1|g2
 xpending $q g1|g2 idle 100000 - + 10
@@ -265,7 +287,13 @@ xinfo stream $q full count:$N?
 
 /// Every shape.
 pub fn all_shapes() -> impl Iterator<Item = &'static str> {
-    let lists = [SHAPES, VALKEY_9_SHAPES, REDIS_8_SHAPES, OWN_SHAPES];
+    let lists = [
+        SHAPES,
+        VALKEY_9_SHAPES,
+        VALKEY_9_2_SHAPES,
+        REDIS_8_SHAPES,
+        OWN_SHAPES,
+    ];
     lists.into_iter().flat_map(|list| list.trim().lines())
 }
 

@@ -6,22 +6,24 @@ use sha2::{Digest, Sha256};
 use super::{Commands, User};
 use crate::table;
 
-/// The commands of Redis 8.8 and Valkey 9.1 that don't exist here. ACL files forbid many of them.
+/// The commands of Redis 8.8 and Valkey 9.2 that don't exist here. ACL files forbid many of them.
 const ABSENT: &str = "bgrewriteaof bgsave debug failover \
     lastsave lolwut migrate pfdebug pfselftest \
     replicaof restore-asking save shutdown slaveof \
     arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring \
-    arscan arseek arset hotkeys increx trimslots xcfgset xidmprecord \
+    arscan arseek arset hotkeys trimslots xcfgset xidmprecord \
+    phdel phget phgetall phmget phmset phpathcount phpathdel phpathexists phpathscan phprefixes phscan phset \
     vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim";
 
 /// Their categories that have no command here, with those of their modules.
-const ABSENT_CATEGORIES: &str = "array bloom cms cuckoo json search tdigest timeseries topk";
+const ABSENT_CATEGORIES: &str =
+    "array bloom cms cuckoo json pathhash search tdigest timeseries topk";
 
 /// Their subcommands, besides `help`, that the table of commands doesn't declare.
 const UNDECLARED: &[(&str, &str)] = &[
-    ("acl", "save"),
+    ("acl", "delrole digest getrole roles save setrole"),
     ("client", "import-source pause unpause"),
-    ("config", "rewrite"),
+    ("config", "info rewrite"),
     ("latency", "doctor graph"),
     ("memory", "doctor malloc-stats purge stats usage"),
     ("module", "load loadex unload"),
@@ -166,7 +168,7 @@ fn commands(text: &str, allowed: bool) -> Result<Commands, String> {
         !module.is_empty() && !rest.is_empty() && table::find(module.as_bytes()).is_none()
     });
     if command.is_none() && !among(ABSENT, name) && !is_of_module {
-        return Err(format!("Redis 8.8 and Valkey 9.1 have no command `{name}`"));
+        return Err(format!("Redis 8.8 and Valkey 9.2 have no command `{name}`"));
     }
     // Earlier releases lack these, so stored users may name any subcommand of theirs.
     let checked = command.filter(|_| {

@@ -13,7 +13,7 @@ use electrode_store::level;
 use super::here::{handler_of, subcommand};
 use super::{Connection, Purpose};
 use crate::request::{self, Contents, Outcome, Request};
-use crate::service::Service;
+use crate::service::{SLOW_AFTER, SLOW_KEPT, Service};
 
 /// Most lines of the slow log.
 const SLOW_LINES: usize = 1 << 14;
@@ -127,9 +127,9 @@ impl Connection {
         value: &[u8],
     ) -> Result<Option<Own>, String> {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-        let (own, why) = if is("slowlog-log-slower-than") {
+        let (own, why) = if SLOW_AFTER.into_iter().any(is) {
             (integer(value).map(Own::SlowAfter), "expected microseconds")
-        } else if is("slowlog-max-len") {
+        } else if SLOW_KEPT.into_iter().any(is) {
             let lines = integer(value).and_then(|it| usize::try_from(it).ok());
             let lines = lines.filter(|it| *it <= SLOW_LINES);
             (lines.map(Own::SlowKept), "expected 0 to 16384")

@@ -165,7 +165,7 @@ impl Connection {
             Here::Config => self.config(service, sub.unwrap_or_default(), &words[2..]),
             Here::Discard => self.discard(service),
             Here::Echo => self.say(&Answer::Bulk(words[1])),
-            Here::Exec => self.exec(service),
+            Here::Exec => self.exec(service, &words[1..]),
             Here::Hello => self.hello(service, words)?,
             Here::Help => self.help(command),
             Here::Info => {

@@ -5,8 +5,10 @@ use std::mem;
 use std::sync::Arc;
 
 use electrode_store::answer::{Answer, Answers};
-use electrode_store::batch::{Marks, Words};
+use electrode_store::batch::{Condition, Marks, Words};
 use electrode_store::command::Command;
+use electrode_store::level;
+use electrode_store::slot::slot_of;
 
 use super::acl::{allows, allows_all};
 use super::change::Change;
@@ -24,6 +26,8 @@ const WATCHED_BYTES: usize = 16 << 20;
 
 /// What a queued command or a watched key costs besides its bytes.
 const LINE_BYTES: usize = 64;
+
+const DISCARDED: &str = "EXECABORT Transaction discarded because of";
 
 /// The commands since MULTI.
 #[derive(Debug, Default)]
@@ -254,10 +258,25 @@ impl Connection {
         self.say_done(done.ok_or("ERR DISCARD without MULTI"));
     }
 
-    pub(super) fn exec(&mut self, service: &mut Service) {
-        let Some((transaction, watched)) = self.take_transaction(service) else {
+    /// An error of EXEC itself ends the transaction. A client of a cluster has to see a redirection as it is.
+    pub(super) fn refuse_exec(&mut self, service: &mut Service, error: &str) {
+        self.take_transaction(service);
+        match error.split(' ').next() {
+            Some("MOVED" | "CLUSTERDOWN" | "CROSSSLOT") => self.say(&Answer::Error(error)),
+            _ => self.say(&Answer::Error(&format!("{DISCARDED}: {error}"))),
+        }
+    }
+
+    pub(super) fn exec(&mut self, service: &mut Service, arguments: &[&[u8]]) {
+        let Some((mut transaction, watched)) = self.take_transaction(service) else {
             return self.say(&Answer::Error("ERR EXEC without MULTI"));
         };
+        let Some(conditions) = Condition::parse_all(arguments) else {
+            return self.refuse_exec(service, "invalid check condition syntax");
+        };
+        if service.is_in_cluster && !service.machine.is_converting() {
+            transaction.note_slot(conditions.first().map(|it| slot_of(it.key)));
+        }
         let Transaction {
             mut request,
             queued,
@@ -266,13 +285,12 @@ impl Connection {
             ..
         } = transaction;
         if failed {
-            let error = "EXECABORT Transaction discarded because of previous errors.";
-            return self.say(&Answer::Error(error));
+            return self.say(&Answer::Error(&format!("{DISCARDED} previous errors.")));
         }
         if slots.is_some_and(|(lowest, highest)| lowest != highest) {
             return self.say(&Answer::Error(super::routing::CROSS_SLOT));
         }
-        if request.commands.list().is_empty() && watched.versions.is_empty() {
+        if request.commands.list().is_empty() && watched.is_empty() && conditions.is_empty() {
             return self.answer_transaction(service, &queued, &[]);
         }
         request.kind = request::Kind::Transaction;
@@ -283,6 +301,11 @@ impl Connection {
                 // The primary knows whether the key was there in between.
                 request.marks |= Marks::AT_PRIMARY;
             }
+        }
+        for condition in conditions {
+            condition.write(self.db, &mut request.watched);
+            request.need_log();
+            request.level = request.level.max(level::SAFE_DEFAULTS);
         }
         self.replace_request(service, request);
         self.ask(service, Purpose::Transaction(queued));

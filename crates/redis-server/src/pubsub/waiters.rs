@@ -111,6 +111,8 @@ pub(crate) struct Waiters {
     unvisited: BTreeMap<Key, usize>,
     /// The entries that were a key's first news, and the next place at that time.
     appended: BTreeMap<Key, (Arc<Appended>, u64)>,
+    /// Those of the changed keys that were created.
+    created: BTreeSet<Key>,
     /// The databases that were flushed or swapped, each with its first key that isn't among those yet.
     flushed: BTreeMap<u8, Vec<u8>>,
     /// The servers whose clients lose their places: those before this one.
@@ -295,6 +297,9 @@ impl Waiters {
                 "xdel",
                 "xtrim",
             ];
+            if event == "new" && self.local_readers > 0 {
+                self.created.insert((db, key.to_vec()));
+            }
             let news = self.changed.entry((db, key.to_vec())).or_default();
             *news = match event {
                 "xadd" => news.saturating_add(1),
@@ -366,9 +371,9 @@ impl Waiters {
 
     /// Wakes this replica's clients that wait in XREAD, with the new entries if it has them.
     fn wake_readers(&mut self, key: &Key, news: usize, store: &Kv, clients: &mut Clients) {
-        let appended = self.appended.remove(key);
+        let (appended, is_new) = (self.appended.remove(key), self.created.remove(key));
         let queue = self.queues[usize::from(key.0)].get(&key.1);
-        let Some(queue) = queue.filter(|_| news > 0 && self.local_readers > 0) else {
+        let Some(queue) = queue.filter(|_| (news > 0 || is_new) && self.local_readers > 0) else {
             return;
         };
         let is_stream = store
@@ -385,7 +390,9 @@ impl Waiters {
                 .as_ref()
                 .filter(has_waited)
                 .map(|(entries, _)| entries);
-            if entries.is_some() || is_stream {
+            // A new stream without entries ends the wait only if another key has a wrong type by now.
+            let may_end = news > 0 || self.all[&queued.who].keys.len() > 1;
+            if entries.is_some() || is_stream && may_end {
                 clients[id].new_entries.add(&key.1, entries);
                 clients.order(id, Order::Retry);
             }

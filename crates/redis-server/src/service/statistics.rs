@@ -12,6 +12,13 @@ use foldhash::fast::FixedState;
 use crate::clients::Client;
 use electrode_redis_machine::clock::wall_time;
 
+/// The settings of the slow log, each with Redis's name and Valkey's.
+pub(crate) const SLOW_AFTER: [&str; 2] = [
+    "slowlog-log-slower-than",
+    "commandlog-execution-slower-than",
+];
+pub(crate) const SLOW_KEPT: [&str; 2] = ["slowlog-max-len", "commandlog-slow-execution-max-len"];
+
 /// Most error codes that are counted apart. Scripts can make up any number of them.
 const ERROR_CODES: usize = 128;
 

@@ -27,6 +27,7 @@ struct Session {
     queued: Option<Vec<Words>>,
     channels: i64,
     is_resp3: bool,
+    is_9_2: bool,
 }
 
 impl Session {
@@ -69,7 +70,10 @@ impl Session {
             }
             _ => {}
         }
-        let [ours, theirs] = [ours, theirs].map(|reply| reply.comparable(&words, &queued));
+        let [ours, mut theirs] = [ours, theirs].map(|reply| reply.comparable(&words, &queued));
+        if !self.is_9_2 {
+            theirs.lower_lags_to(&ours);
+        }
         // A reader gets a new entry here even if another of its keys has changed its type.
         let has_read = words[0] == "xread"
             && !ours.items().is_empty()
@@ -105,9 +109,13 @@ impl Session {
 
 /// Returns how many replies and messages were equal, or the difference and the `shown` commands before it.
 fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String> {
-    let mut script = Script::new(Random(SplitMix64(seed)));
+    let is_9_2 = valkey.is_valkey_9_2();
+    let mut script = Script::new(Random(SplitMix64(seed)), is_9_2);
     let mut pair = Pair::new(valkey, script.has_notifications());
-    let mut sessions: [Session; CLIENTS] = Default::default();
+    let mut sessions: [Session; CLIENTS] = std::array::from_fn(|_| Session {
+        is_9_2,
+        ..Session::default()
+    });
     let (mut history, mut count) = (Vec::new(), 0);
     for _ in 0..250 {
         let (client, commands) = script.next_step(sessions.each_ref().map(Session::mode));
@@ -117,7 +125,13 @@ fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String>
                 .map(|words| format!("{client}: {}", words.join(" "))),
         );
         sessions[client].waiting.extend(commands.iter().cloned());
-        for (client, output) in pair.exchange(client, &commands).into_iter().enumerate() {
+        let outputs = pair.exchange(client, &commands);
+        // The sum is exact here, so the two stores have other strings from now on.
+        let adds_floats = history.iter().any(|line| line.contains("float"));
+        if adds_floats && outputs[client][1].iter().any(Value::has_rounding_error) {
+            break;
+        }
+        for (client, output) in outputs.into_iter().enumerate() {
             count += sessions[client].on_output(output).map_err(|difference| {
                 let latest = history[history.len().saturating_sub(shown)..].join("\n");
                 format!("seed {seed}, after\n{latest}\nclient {client} differs in {difference}")

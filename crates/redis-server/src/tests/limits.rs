@@ -76,3 +76,26 @@ fn the_subscriptions_of_a_closed_connection_end_a_few_at_a_time() {
     assert!(stream.is_closed());
     assert_eq!(lab.say(&other, b"publish 7 text\r\n"), ":0 ");
 }
+
+#[test]
+fn a_read_of_a_stream_that_no_next_read_continues_returns_every_entry() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    let entry = command(&["xadd", "s", "*", "field", &"v".repeat(900 << 10)]);
+    (0..20).for_each(|_| drop(lab.say(&client, &entry)));
+    lab.say(&client, b"xgroup create s g 0\n");
+    let mut entries = |input: &[u8]| {
+        let mut replies = lab.say(&client, input);
+        while let more = lab.say(&client, b"")
+            && !more.is_empty()
+        {
+            replies += &more;
+        }
+        replies.matches("field").count()
+    };
+    assert_eq!(entries(b"xread streams s 0\n"), 20);
+    assert_eq!(entries(b"xread count 19 streams s 0\n"), 19);
+    let pages = [(); 2].map(|()| entries(b"xreadgroup group g c streams s >\n"));
+    assert_eq!(pages, [18, 2]);
+    assert_eq!(entries(b"xreadgroup group g c streams s 0\n"), 20);
+}

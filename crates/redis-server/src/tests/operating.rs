@@ -87,7 +87,7 @@ fn passwords_have_the_asked_bits_and_differ() {
 fn memory_stats_and_the_command_log_agree_with_their_older_commands() {
     let mut lab = Lab::new("");
     let client = lab.connect();
-    lab.say(&client, b"config set slowlog-log-slower-than 0\r\nmset a 1 b 2\r\nconfig set slowlog-log-slower-than -1\r\n");
+    lab.say(&client, b"config set slowlog-log-slower-than 0\r\nmset a 1 b 2\r\nconfig set commandlog-execution-slower-than -1\r\n");
     assert!(
         lab.say(&client, b"memory stats\r\n")
             .contains("keys.count :2 ")

@@ -35,6 +35,15 @@ impl Redis {
         Redis::start_as(program.as_deref().unwrap_or("valkey-server"))
     }
 
+    /// Whether it is Valkey 9.2 or later.
+    #[cfg(feature = "lua")]
+    pub(crate) fn is_valkey_9_2(&mut self) -> bool {
+        let info: redis::InfoDict = self.call(&["info", "server"]).unwrap();
+        let version: String = info.get("valkey_version").unwrap_or_default();
+        let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+        numbers.ge([9, 2])
+    }
+
     /// Another connection.
     pub(crate) fn connect(&self) -> UnixStream {
         UnixStream::connect(self.directory.path().join("socket")).unwrap()

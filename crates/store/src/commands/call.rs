@@ -342,6 +342,19 @@ impl<'a> Call<'a> {
         self.level
     }
 
+    /// Whether the last word is this option of level 7, which only the word at this place may be.
+    pub(crate) fn ends_with_option(&self, at: usize, option: &str) -> Done<bool> {
+        match self.words.len() - at {
+            0 => Ok(false),
+            _ if self.level < level::SAFE_DEFAULTS => {
+                let command = super::find(self.words[0]).expect("it is in the table");
+                Err(Failure::Error(command.arity_error().into()))
+            }
+            1 if self.is(at, option) => Ok(true),
+            _ => Err(Failure::SYNTAX),
+        }
+    }
+
     /// Whether all replicas know this command.
     pub(crate) fn knows(&self, command: &Command) -> bool {
         command.level <= self.level

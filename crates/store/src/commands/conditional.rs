@@ -57,7 +57,7 @@ impl<'a> Comparison<'a> {
     pub(super) fn holds(self, call: &mut Call<'_>, known: Option<Text<'_>>) -> Done<bool> {
         let is_equal = match known {
             None => false,
-            Some(known) if !self.by_digest => is_equal(known, self.with),
+            Some(known) if !self.by_digest => known.is(self.with),
             Some(known) if self.with.len() == DIGITS => self
                 .with
                 .eq_ignore_ascii_case(digest_of(call, known)?.as_bytes()),
@@ -79,10 +79,6 @@ pub(super) fn level_of_set(words: &[&[u8]]) -> u32 {
     }
 }
 
-fn is_equal(known: Text<'_>, other: &[u8]) -> bool {
-    known.len() == other.len() && *known.bytes() == *other
-}
-
 fn digest_of(call: &mut Call<'_>, string: Text<'_>) -> Done<String> {
     call.spend_bytes(string.len())?;
     let mut hasher = RawHasher::new(SecretBuffer::default());
@@ -98,9 +94,7 @@ fn digest(space: &Keyspace, call: &mut Call<'_>) -> Done {
 
 fn delifeq(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let (key, expected) = (call.words[1], call.words[2]);
-    let holds = space
-        .text(key)?
-        .is_some_and(|known| is_equal(known, expected));
+    let holds = space.text(key)?.is_some_and(|known| known.is(expected));
     call.flag(holds && space.remove(key))
 }
 
@@ -120,6 +114,7 @@ fn delex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
                 .ok_or(unknown)?
                 .holds(call, Some(known))?
         }
+        Some(_) if call.level() >= level::SAFE_DEFAULTS => return Err(Failure::WRONG_TYPE),
         Some(_) => {
             return Err(Failure::error(
                 "ERR Key should be of string type if conditions are specified",

@@ -13,7 +13,7 @@ use crate::settings::Settings;
 
 family! {
 Generic:
-    "object" -2 Read(object) [NO_USE] (2 2 1) "2.2.3" "Describes how Redis would store a value (ENCODING, REFCOUNT, IDLETIME, FREQ)."
+    "object" -2 Read(object) [NO_USE] (2 2 1) "2.2.3" "Describes how Redis would store a value (ENCODING, REFCOUNT, FREQ)."
         .needs(Nothing);
 Server:
     "memory" -2 Read(memory) [NO_USE] (2 2 1) "4.0.0" "Returns how many bytes of the quota a key takes (USAGE)."
@@ -55,7 +55,12 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
         (
             "idletime",
             3..=3,
-            "IDLETIME <key>: 0, since access times aren't kept.",
+            match call.level() {
+                level::SAFE_DEFAULTS.. => {
+                    "IDLETIME <key>: an error, since access times aren't kept."
+                }
+                _ => "IDLETIME <key>: 0, since access times aren't kept.",
+            },
         ),
         ("refcount", 3..=3, "REFCOUNT <key>: 1."),
     ];
@@ -70,7 +75,10 @@ fn object(space: &Keyspace, call: &mut Call<'_>) -> Done {
             call.spend(value.len().min(FEW_NUMBERS))?;
             call.bulk(exact_encoding(value).as_bytes())
         }
-        "idletime" => call.integer(0),
+        "idletime" if call.level() < level::SAFE_DEFAULTS => call.integer(0),
+        "idletime" => Err(Failure::error(
+            "ERR idle time not tracked: give keys a TTL, or let a maxmemory-policy evict them",
+        )),
         "refcount" => call.integer(1),
         _ if let Some(counter) = call.frequency => call.integer(counter.into()),
         _ if call.level() >= level::SETTINGS && has_lfu_policy(space, call.level()) => {

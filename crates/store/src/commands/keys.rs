@@ -16,8 +16,8 @@ family! { Generic:
         .needs(Nothing).bounded();
     "keys" 2 Read(keys) [] (0 0 0) "1.0.0" "Returns the keys that match a pattern, if they aren't too many."
         .in_categories(Categories::KEYSPACE.union(Categories::DANGEROUS));
-    "move" 3 Write(move_key) [FAST NAMES_DATABASE] (1 1 1) "1.0.0" "Moves a key to another database, unless it exists there."
-        .since_level(level::BATCHES);
+    "move" -3 Write(move_key) [FAST NAMES_DATABASE] (1 1 1) "1.0.0" "Moves a key to another database. Only with REPLACE it overwrites a key there."
+        .since_level(level::BATCHES).level_by(|words| if words.len() > 3 { level::SAFE_DEFAULTS } else { level::FIRST });
     "randomkey" 1 Read(randomkey) [] (0 0 0) "1.0.0" "Returns a random key.";
     "rename" 3 Write(rename) [] (1 2 1) "1.0.0" "Renames a key, and overwrites another."
         .needs_first(Both, Write);
@@ -111,12 +111,13 @@ fn database(call: &Call<'_>, number: i64) -> Done<u8> {
 }
 
 fn move_key(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
+    let replaces = call.ends_with_option(3, "replace")?;
     let (key, db) = (call.words[1], database(call, call.number(2)?)?);
     if db == space.selected() {
         return Err(SAME);
     }
     let is_free = space.database(db).entry(key, space.clocks()).is_none();
-    let Some(entry) = space.entry(key).filter(|_| is_free).map(Entry::owned) else {
+    let Some(entry) = (space.entry(key).filter(|_| is_free || replaces)).map(Entry::owned) else {
         return call.flag(false);
     };
     call.spend_string(entry.value.view())?;
@@ -125,7 +126,8 @@ fn move_key(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         space.remove(key);
         space.within(db, |space| space.put(key, entry.value, entry.expires));
     });
-    for (db, event) in [(db, "new"), (own, "move_from"), (db, "move_to")] {
+    let events = [(db, "new"), (own, "move_from"), (db, "move_to")];
+    for (db, event) in events.into_iter().skip(usize::from(!is_free)) {
         space.within(db, |space| space.notify(Some(event), key));
     }
     call.flag(true)

@@ -87,11 +87,12 @@ const ONE: i128 = 10_i128.pow(17);
 
 /// A number with 17 decimal places and up to 21 before the point, for sums without the errors of
 /// binary fractions: 0.1 and 0.2 are 0.3.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(super) struct Decimal(i128);
 
 impl Decimal {
     pub(super) const ZERO: Decimal = Decimal(0);
+    pub(super) const RANGE: [Decimal; 2] = [Decimal(i128::MIN), Decimal(i128::MAX)];
 
     /// Reads a number, which may have an exponent; further places are cut off.
     pub(super) fn read(word: &[u8]) -> Option<Decimal> {
@@ -126,6 +127,10 @@ impl Decimal {
 
     pub(super) fn plus(self, other: Decimal) -> Option<Decimal> {
         self.0.checked_add(other.0).map(Decimal)
+    }
+
+    pub(super) fn minus(self, other: Decimal) -> Option<Decimal> {
+        self.0.checked_sub(other.0).map(Decimal)
     }
 }
 

@@ -6,6 +6,7 @@ use super::algebra::replace;
 use super::numbers::span;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
+use crate::command::has_option;
 use crate::data::footprint::OF_SORTED;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Rank, Score, Sorted, SortedRef};
@@ -14,9 +15,12 @@ use crate::level;
 family! { SortedSet:
     "zcount" 4 Read(zcount) [FAST] (1 1 1) "2.0.0" "Counts the members between two scores.";
     "zlexcount" 4 Read(zlexcount) [FAST] (1 1 1) "2.8.9" "Counts the members between two members, if all scores are equal.";
-    "zrange" -4 Read(zrange) [] (1 1 1) "1.2.0" "Returns the members of a range by rank, score or member.";
-    "zrangebylex" -4 Read(zrangebylex) [] (1 1 1) "2.8.9" "Returns the members between two members, if all scores are equal.";
-    "zrangebyscore" -4 Read(zrangebyscore) [] (1 1 1) "1.0.5" "Returns the members between two scores.";
+    "zrange" -4 Read(zrange) [] (1 1 1) "1.2.0" "Returns the members of a range by rank, score or member."
+        .level_by(level_of_range);
+    "zrangebylex" -4 Read(zrangebylex) [] (1 1 1) "2.8.9" "Returns the members between two members, if all scores are equal."
+        .level_by(level_of_range);
+    "zrangebyscore" -4 Read(zrangebyscore) [] (1 1 1) "1.0.5" "Returns the members between two scores."
+        .level_by(level_of_range);
     "zrangestore" -5 Write(zrangestore) [DENYOOM] (1 2 1) "6.2.0" "Stores the members of a range."
         .needs_first(Write, Read);
     "zremrangebylex" 4 Write(zremrangebylex) [] (1 1 1) "2.8.9" "Removes the members between two members, if all scores are equal."
@@ -25,9 +29,19 @@ family! { SortedSet:
         .needs(Write);
     "zremrangebyscore" 4 Write(zremrangebyscore) [] (1 1 1) "1.2.0" "Removes the members between two scores."
         .needs(Write);
-    "zrevrange" -4 Read(zrevrange) [] (1 1 1) "1.2.0" "Returns the members between two ranks, the highest first.";
-    "zrevrangebylex" -4 Read(zrevrangebylex) [] (1 1 1) "2.8.9" "Returns the members between two members, the highest first.";
-    "zrevrangebyscore" -4 Read(zrevrangebyscore) [] (1 1 1) "2.2.0" "Returns the members between two scores, the highest first.";
+    "zrevrange" -4 Read(zrevrange) [] (1 1 1) "1.2.0" "Returns the members between two ranks, the highest first."
+        .level_by(level_of_range);
+    "zrevrangebylex" -4 Read(zrevrangebylex) [] (1 1 1) "2.8.9" "Returns the members between two members, the highest first."
+        .level_by(level_of_range);
+    "zrevrangebyscore" -4 Read(zrevrangebyscore) [] (1 1 1) "2.2.0" "Returns the members between two scores, the highest first."
+        .level_by(level_of_range);
+}
+
+fn level_of_range(words: &[&[u8]]) -> u32 {
+    match has_option(words, 4, "xx") {
+        true => level::SAFE_DEFAULTS,
+        false => level::FIRST,
+    }
 }
 
 /// What the ends of a range are.
@@ -156,6 +170,8 @@ struct Query<'a> {
     ends: Ends<'a>,
     reverse: bool,
     with_scores: bool,
+    /// XX: the answer for a missing key is null.
+    reports_absence: bool,
     skip: usize,
     most: usize,
 }
@@ -165,12 +181,14 @@ impl<'a> Query<'a> {
     /// the command's name has decided.
     fn read(call: &Call<'a>, ends: usize, fixed: Option<(By, bool)>) -> Done<Query<'a>> {
         let (mut by, mut reverse) = fixed.unwrap_or((By::Rank, false));
-        let (mut with_scores, mut limit) = (false, None);
+        let (mut with_scores, mut reports_absence, mut limit) = (false, false, None);
         let stores = call.is(0, "zrangestore");
         let mut at = ends + 2;
         while at < call.words.len() {
             if call.is(at, "withscores") && !stores {
                 with_scores = true;
+            } else if call.is(at, "xx") && !stores && call.level() >= level::SAFE_DEFAULTS {
+                reports_absence = true;
             } else if call.is(at, "limit") && at + 2 < call.words.len() {
                 limit = Some((call.number(at + 1)?, call.number(at + 2)?));
                 at += 2;
@@ -206,6 +224,7 @@ impl<'a> Query<'a> {
             ends: Ends::read(call, by, min, max)?,
             reverse,
             with_scores,
+            reports_absence,
             // Nothing is found after a negative number, and a negative length has no limit.
             skip: usize::try_from(skip).unwrap_or(usize::MAX),
             most: usize::try_from(most).unwrap_or(usize::MAX),
@@ -248,7 +267,10 @@ fn spend(call: &mut Call<'_>, sorted: SortedRef<'_>, ranks: &Range<usize>) -> Do
 fn answer(space: &Keyspace, call: &mut Call<'_>, fixed: Option<(By, bool)>) -> Done {
     let query = Query::read(call, 2, fixed)?;
     let Some(sorted) = space.read::<Sorted>(call.words[1])? else {
-        return call.answer(Answer::Array(0));
+        return call.answer(match query.reports_absence {
+            true => Answer::NullArray,
+            false => Answer::Array(0),
+        });
     };
     let ranks = query.ranks(sorted);
     let container = if query.with_scores {

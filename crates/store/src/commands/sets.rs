@@ -14,8 +14,8 @@ family! { Set:
         .needs(Write).bounded();
     "scard" 2 Read(scard) [FAST] (1 1 1) "1.0.0" "Returns the number of members."
         .needs(Nothing).bounded();
-    "sismember" 3 Read(sismember) [FAST] (1 1 1) "1.0.0" "Returns whether a set has a member."
-        .needs(Nothing).bounded();
+    "sismember" -3 Read(sismember) [FAST] (1 1 1) "1.0.0" "Returns whether a set has a member."
+        .needs(Nothing).bounded().level_by(|words| if words.len() > 3 { level::SAFE_DEFAULTS } else { level::FIRST });
     "smembers" 2 Read(smembers) [] (1 1 1) "1.0.0" "Returns all members.";
     "smismember" -3 Read(smismember) [FAST] (1 1 1) "6.2.0" "Returns whether a set has each of several members.";
     "smove" 4 Write(smove) [FAST] (1 2 1) "1.0.0" "Moves a member to another set."
@@ -66,8 +66,11 @@ fn scard(space: &Keyspace, call: &mut Call<'_>) -> Done {
 }
 
 fn sismember(space: &Keyspace, call: &mut Call<'_>) -> Done {
-    let set = space.read::<Set>(call.words[1])?;
-    call.flag(set.is_some_and(|set| set.contains(call.words[2])))
+    let reports_absence = call.ends_with_option(3, "xx")?;
+    match space.read::<Set>(call.words[1])? {
+        None if reports_absence => call.integer(-1),
+        set => call.flag(set.is_some_and(|set| set.contains(call.words[2]))),
+    }
 }
 
 fn smismember(space: &Keyspace, call: &mut Call<'_>) -> Done {

@@ -8,6 +8,7 @@ use crate::answer::Answer;
 use crate::data::footprint::of_pending;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Id, Pending, Stream};
+use crate::level;
 
 family! { Stream:
     "xackdel" -6 Write(xackdel) [FAST UNPUBLISHED] (1 1 1) "8.2.0" "Acknowledges entries for a group, and deletes them."
@@ -105,13 +106,14 @@ fn delete(space: &mut Keyspace, call: &mut Call<'_>, group: Option<&[u8]>) -> Do
     let start = call.answers.len();
     ids.iter().try_for_each(|_| call.integer(NOT_FOUND))?;
     call.answers.truncate(start);
+    let level = call.level();
     let has_deleted = space.maybe_change(key, |stream: &mut Stream| {
         let length = stream.len();
         let parts = stream.parts().len();
         for id in ids {
             let answer = match group {
                 Some(group) if !stream.acknowledge(group, id) => NOT_FOUND,
-                _ if references == References::Respect && is_needed(stream, &groups, id) => {
+                _ if references == References::Respect && is_needed(stream, &groups, id, level) => {
                     STILL_NEEDED
                 }
                 _ => {
@@ -136,8 +138,10 @@ fn delete(space: &mut Keyspace, call: &mut Call<'_>, group: Option<&[u8]>) -> Do
 }
 
 /// Whether a group hasn't read an entry yet, or hasn't acknowledged it.
-fn is_needed(stream: &Stream, groups: &[Vec<u8>], id: Id) -> bool {
-    let is_unread = |name: &[u8]| stream.group(name).is_some_and(|group| group.last < id);
+fn is_needed(stream: &Stream, groups: &[Vec<u8>], id: Id, level: u32) -> bool {
+    let can_be_read = level < level::SAFE_DEFAULTS || stream.entry(id).is_some();
+    let is_unread =
+        |name: &[u8]| can_be_read && stream.group(name).is_some_and(|group| group.last < id);
     groups
         .iter()
         .any(|name| is_unread(name) || stream.given(name, id).is_some())

@@ -232,6 +232,8 @@ struct Reader<'a> {
     room: usize,
     /// Whether the next entry is chosen whatever its size.
     takes_any: bool,
+    /// Whether it needs all entries that it asks for, and fails if they don't fit.
+    needs_all: bool,
 }
 
 impl Reader<'_> {
@@ -263,7 +265,7 @@ impl Reader<'_> {
             let any = std::mem::take(&mut self.takes_any).then_some(0);
             let Some(left) = self.room.checked_sub(bytes).or(any) else {
                 // The first one of all may have room in the next op.
-                return match chosen.is_empty() {
+                return match chosen.is_empty() || self.needs_all {
                     true => Err(Failure::TooLong),
                     false => Ok(chosen),
                 };
@@ -283,12 +285,20 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     short(consumer)?;
     let reading = Reading::read(call, 4, true)?;
     call.spend(reading.keys.len() * GIVEN)?;
+    // The next read gets the new entries that a page leaves out. It wouldn't get the rest of a consumer's history.
+    let needs_all =
+        call.level() >= level::SAFE_DEFAULTS && reading.from.iter().any(|from| *from != b">");
     let mut reader = Reader {
         group: name,
         consumer,
         count: reading.count.min(call.too_many(GIVEN)),
-        room: call.page_bytes(),
+        room: if needs_all {
+            call.room()
+        } else {
+            call.page_bytes()
+        },
         takes_any: call.page.is_some(),
+        needs_all,
     };
     let mut given = Vec::new();
     for (key, from) in reading.keys.iter().zip(reading.from) {
@@ -296,7 +306,7 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         let (stream, group) = group_of(space, key, name, suffix)?;
         let entries = match reader.choose(stream, group.last, from) {
             // What the streams before it have is enough for one answer.
-            Err(Failure::TooLong) if !given.is_empty() => break,
+            Err(Failure::TooLong) if !given.is_empty() && !needs_all => break,
             entries => entries?,
         };
         reader.room = reader.room.saturating_sub(key.len() + 64);

@@ -135,6 +135,10 @@ fn progress(stream: &Stream, name: &[u8], call: &mut Call<'_>) -> Done {
         let read = stream.entries_read(name);
         let lag = if call.level() >= level::SAFE_DEFAULTS {
             let exact = read.filter(|_| added > 0 && !stream.has_deletion_from(last));
+            // A trim may have taken entries that the group hasn't read. All that are left are unread then.
+            let is_overtaken = stream.entries(Id::MIN, last).is_empty();
+            let trimmed = added.saturating_sub(stream.len() as u64);
+            let exact = exact.map(|read| if is_overtaken { trimmed } else { read });
             exact.or_else(|| stream.estimate_up_to(last))
         } else {
             let exact = read.filter(|_| added > 0 && !stream.has_gap_from(last));

@@ -539,7 +539,7 @@ fn level_of_xread(words: &[&[u8]]) -> u32 {
     }
 }
 
-/// Of streams with new entries, as many entries as fit. If there is none and the client waits, the
+/// The new entries of each stream. A client that waits reads in a loop, so it gets only as many as fit a page. If there is none and the client waits, the
 /// answer has the IDs to go on from, since a `$` means the last one at this time. The server in front
 /// keeps them.
 fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -571,7 +571,10 @@ fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
         };
         let entries = stream.entries(first, Id::MAX);
         let wanted = entries.start..entries.end.min(entries.start.saturating_add(reading.count));
-        let count = fitting(call, stream, wanted, taken);
+        let count = match reading.waits || call.level() < level::SAFE_DEFAULTS {
+            true => fitting(call, stream, wanted, taken),
+            false => wanted.len(),
+        };
         if count > 0 {
             let chosen = entries.start..entries.start + count;
             taken += stream.parts().bytes_between(chosen.clone()) + key.len() + 64 * count;

@@ -1,6 +1,7 @@
 //! Executes the ops of the Redis port ([`crate::batch`]), and its reads.
 
 mod chains;
+mod guards;
 pub(super) mod parts;
 pub(super) mod prefetch;
 mod runner;
@@ -19,7 +20,7 @@ use crate::batch::{
     Unit, Words,
 };
 use crate::commands::{Access, is_due};
-use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::data::keyspace::INTERNAL;
 use crate::data::tree::Purpose;
 use crate::error_kind::ErrorKind;
 use crate::level;
@@ -157,8 +158,8 @@ impl Kv {
         {
             return runner.refuse(&error);
         }
-        if !is_unchanged(&self.space, unit) {
-            return Outcome::Aborted;
+        if let Some(outcome) = guards::failure(&self.space, unit, runner.level) {
+            return outcome;
         }
         let mut quota = self.quota;
         runner.quota = quota;
@@ -314,26 +315,6 @@ impl Kv {
         let next = self.space.next_deadline_in(self.space.clocks());
         next.filter(|_| !self.space.is_following)
     }
-}
-
-fn watched<'a>(unit: &Unit<'a>) -> impl Iterator<Item = (u8, &'a [u8], i64)> {
-    let (mut list, mut words) = (unit.watched, Words::new());
-    std::iter::from_fn(move || {
-        list.next_into(&mut words).then_some(())?;
-        let [&[db], key, version] = words[..] else {
-            return None;
-        };
-        let version = i64::from_le_bytes(version.try_into().ok()?);
-        (db < INTERNAL).then_some((db, key, version))
-    })
-}
-
-/// Whether the watched keys have their versions.
-fn is_unchanged(space: &Keyspace, unit: &Unit<'_>) -> bool {
-    watched(unit).all(|(db, key, version)| {
-        space.select(db);
-        space.is_unchanged(key, version.max(0).cast_unsigned())
-    })
 }
 
 /// What the answer to a unit's blocking command says.

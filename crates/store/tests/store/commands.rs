@@ -439,6 +439,10 @@ fn keys_are_described_and_numbers_read_as_in_redis() {
             ("object encoding h", "hashtable"),
             ("object refcount s", ":1"),
             ("object idletime none", "nil"),
+            (
+                "object idletime s",
+                "-ERR idle time not tracked: give keys a TTL, or let a maxmemory-policy evict them",
+            ),
             ("memory usage s samples 0", ":49"),
             ("memory usage s samples", "-ERR syntax error"),
             ("memory usage none", "nil"),
@@ -514,7 +518,7 @@ fn zscan_omits_the_scores_on_request() {
 }
 
 #[test]
-fn after_each_read_a_groups_lag_is_the_number_of_its_unread_entries_whatever_was_trimmed() {
+fn a_groups_lag_is_the_number_of_its_unread_entries_whatever_was_trimmed() {
     for seed in 0..50 {
         let mut random = electrode_vr::SplitMix64(seed);
         let mut store = Store::default();
@@ -535,11 +539,6 @@ fn after_each_read_a_groups_lag_is_the_number_of_its_unread_entries_whatever_was
                 1 if unread > 0 => {
                     run(format!("xreadgroup group g c count {count} streams s >"));
                     unread -= count.min(unread);
-                    let groups = run("xinfo groups s".into());
-                    assert!(
-                        groups.contains(&format!("lag :{unread}}}")),
-                        "seed {seed}: {groups}"
-                    );
                 }
                 _ => {
                     run("xadd s * f v".into());
@@ -547,6 +546,11 @@ fn after_each_read_a_groups_lag_is_the_number_of_its_unread_entries_whatever_was
                     unread += 1;
                 }
             }
+            let groups = run("xinfo groups s".into());
+            assert!(
+                groups.contains(&format!("lag :{unread}}}")),
+                "seed {seed}: {groups}"
+            );
         }
     }
 }

@@ -3,14 +3,14 @@
 //!
 //! `later_servers.txt` has a checksum of what the server gave for each seed, so the test needs no server.
 //! With `valkey-server` or `redis-server` of such a version in PATH, it compares call by call too, and
-//! `GOLDEN=write` records the checksums. Both are in conda-forge.
+//! `GOLDEN=write` records the checksums, for which it needs Valkey 9.2.
 
 use std::ops::ControlFlow;
 use std::process::Command;
 
 use electrode_store::rdb::{Export, Import};
 use electrode_store::watch::Wanted;
-use electrode_test_commands::{REDIS_8_SHAPES, Random, SHAPES, VALKEY_9_SHAPES};
+use electrode_test_commands::{REDIS_8_SHAPES, Random, SHAPES, VALKEY_9_2_SHAPES, VALKEY_9_SHAPES};
 use electrode_testkit::listing::is_updating;
 use electrode_vr::{Pieces as _, SplitMix64};
 
@@ -31,18 +31,28 @@ struct Server {
     /// How `--version` begins, and the lowest version.
     version: (&'static str, [u32; 2]),
     shapes: &'static str,
+    /// The earlier commands that its shapes need, besides [`EARLIER`].
+    earlier: &'static str,
 }
 
-const SERVERS: [Server; 2] = [
+const SERVERS: [Server; 3] = [
     Server {
         program: "valkey-server",
         version: ("Valkey server v=", [9, 1]),
         shapes: VALKEY_9_SHAPES,
+        earlier: "",
     },
     Server {
         program: "redis-server",
         version: ("Redis server v=", [8, 4]),
         shapes: REDIS_8_SHAPES,
+        earlier: "",
+    },
+    Server {
+        program: "valkey-server",
+        version: ("Valkey server v=", [9, 2]),
+        shapes: VALKEY_9_2_SHAPES,
+        earlier: "sadd zadd incrby",
     },
 ];
 
@@ -58,8 +68,7 @@ impl Server {
 
     fn calls(&self, seed: u64) -> Vec<Vec<String>> {
         let is_wanted = |shape: &&str| {
-            EARLIER
-                .split(' ')
+            (EARLIER.split(' ').chain(self.earlier.split_whitespace()))
                 .any(|it| shape.split(' ').next() == Some(it))
         };
         let mut shapes: Vec<&str> = SHAPES.lines().filter(is_wanted).collect();
@@ -72,6 +81,10 @@ impl Server {
 /// A call with its reply and events, without what depends on a hash table's order or on the time.
 fn transcript(words: &[String], mut reply: Reply, events: &[String]) -> String {
     let name = words[0].as_str();
+    // Redis has a text of its own for a key that is no string.
+    if let ("delex", Reply::Error(text)) = (name, &mut reply) {
+        text.clear();
+    }
     if let Reply::Array(items) = &mut reply {
         if let "hgetall" | "hkeys" | "hvals" = name {
             let width = 1 + usize::from(name == "hgetall");

@@ -82,6 +82,17 @@ fn has_the_same_replies(program: &'static str, more: &str) {
     for lines in OF_ALL.split('|').chain(more.split_terminator('|')) {
         assert_eq!(replies(ours, lines), replies(theirs, lines), "{lines}");
     }
+    // An error of EXEC's conditions ends the transaction.
+    for (key, error) in [("a", "-MOVED 15495 OTHER"), ("c", "-CROSSSLOT")] {
+        let replies = replies(
+            ours,
+            &format!("multi;incr {{b}}4;exec nx {key};exists {{b}}4"),
+        );
+        assert!(
+            replies.contains(error) && replies.contains("\n:0\r"),
+            "{replies}"
+        );
+    }
     // Addresses, IDs and the number of replicas differ, so the lists are compared by their types and field names.
     let shape = |addresses, lines| {
         let text = replies(addresses, lines);

@@ -13,7 +13,7 @@ const PAGE: &str = concat!(
 
 const HEAD: &str = "# Missing commands and options
 
-Valkey 9.1 has these commands and options, and Electrode refuses them. A test checks this list against both servers' COMMAND DOCS.
+Valkey 9.2 has these commands and options, and Electrode refuses them. A test checks this list against both servers' COMMAND DOCS.
 [Differences from Redis](redis-differences.md) has those that behave differently.
 
 | missing | why, and what to use |
@@ -40,7 +40,7 @@ const REASONS: &[(&str, &str)] = &[
     ),
     (
         "CLUSTER ADDSLOTS, CLUSTER ADDSLOTSRANGE, CLUSTER BUMPEPOCH, CLUSTER DELSLOTS, CLUSTER DELSLOTSRANGE, CLUSTER FAILOVER, \
-         CLUSTER FLUSHSLOT, CLUSTER FLUSHSLOTS, CLUSTER FORGET, CLUSTER LINKS, CLUSTER MEET, CLUSTER REPLICATE, CLUSTER SAVECONFIG, \
+         CLUSTER FLUSHSLOT, CLUSTER FLUSHSLOTS, CLUSTER FORGET, CLUSTER LINKS, CLUSTER MEET, CLUSTER MIGRATESLOTS AUTH, CLUSTER REPLICATE, CLUSTER SAVECONFIG, \
          CLUSTER SET-CONFIG-EPOCH, CLUSTER SYNCSLOTS",
         "There is no cluster bus. The configuration file and `electrode cluster` [manage a cluster](../cluster.md).",
     ),
@@ -56,6 +56,18 @@ const REASONS: &[(&str, &str)] = &[
     (
         "MODULE LOAD, MODULE LOADEX, MODULE UNLOAD",
         "There are no modules.",
+    ),
+    (
+        "PHDEL, PHGET, PHGETALL, PHMGET, PHMSET, PHPATHCOUNT, PHPATHDEL, PHPATHEXISTS, PHPATHSCAN, PHPREFIXES, PHSCAN, PHSET",
+        "There are no path hashes. Use a hash for each path, and ZRANGE BYLEX on a sorted set of the paths.",
+    ),
+    (
+        "ACL DELROLE, ACL DIGEST, ACL GETROLE, ACL ROLES, ACL SETROLE",
+        "There are no roles. Give each user its own rules. All replicas have the same users.",
+    ),
+    (
+        "CONFIG INFO, HOTKEYS",
+        "The reference lists [the settings](settings.md). `redis-cli --hotkeys` works under an LFU policy.",
     ),
     ("SHUTDOWN", "Send SIGTERM, or use the service manager."),
     (
@@ -107,6 +119,7 @@ fn the_reference_lists_every_command_and_option_that_only_valkey_has() {
     let Some(mut valkey) = Redis::start_newest_valkey() else {
         return;
     };
+    let is_9_2 = valkey.is_valkey_9_2();
     let mut pair = Pair::new(&mut valkey, false);
     let [ours, theirs] = pair.call(0, &["command", "docs"]).each_ref().map(commands);
     let mut absent = BTreeSet::new();
@@ -126,7 +139,14 @@ fn the_reference_lists_every_command_and_option_that_only_valkey_has() {
         });
         absent.extend(missing.map(|token| format!("{command} {token}")));
     }
+    // An earlier Valkey lacks some of them too.
+    let is_theirs = |name: &&str| {
+        let (command, token) = name.split_once(' ').unwrap_or((name, ""));
+        let tokens = theirs.get(command);
+        is_9_2 || tokens.is_some_and(|tokens| token.is_empty() || tokens.contains(token))
+    };
     let explained = REASONS.iter().flat_map(|(names, _)| names.split(", "));
+    let explained = explained.filter(is_theirs);
     assert_eq!(
         absent,
         explained.map(str::to_owned).collect(),

@@ -1,6 +1,6 @@
 //! The random commands of a seed. Each seed uses few keys of one or two types, so that its commands meet.
 
-use electrode_test_commands::{Random, SHAPES, VALKEY_9_SHAPES};
+use electrode_test_commands::{Random, SHAPES, VALKEY_9_2_SHAPES, VALKEY_9_SHAPES};
 
 use super::Words;
 use super::pair::{CLIENTS, ID_OF};
@@ -111,6 +111,12 @@ geosearch $p bypolygon 4|4|4|2|5|x $o $o $o $o $o $o $o $o count:$n? desc?
 geosearchstore $p $p bypolygon 3 $o $o $o $o $o $o
 ";
 
+/// EXEC since Valkey 9.2.
+const CONDITIONS: &str = "
+exec ifeq:$s:$v|ifne:$s:$v|ifne:$k:a|nx:$k|xx:$k+
+exec ifne:$s:$v|nx:$k
+";
+
 /// The life of one stream's consumer groups. Its steps are too rare among all shapes.
 const CONSUMERS: &str = "
 xadd q0 5-* $m $v
@@ -130,6 +136,12 @@ xinfo groups q0
 xpending q0 g1|g2
 ";
 
+/// More of those since Valkey 9.2.
+const DELETIONS: &str = "
+xdelex q0 keepref|delref|acked ids 2 5-0|5-1|5-2|5-3|5-5 5-5|5-8|5-13|5-21
+xackdel q0 g1|g2 keepref|delref|acked ids 2 5-0|5-1|5-2|5-3|5-5 5-5|5-8|5-13|5-21
+";
+
 fn lines(text: &'static str) -> impl Iterator<Item = &'static str> {
     text.trim().lines()
 }
@@ -139,12 +151,13 @@ pub(super) struct Script {
     /// The shapes of this seed's types.
     data: Vec<&'static str>,
     has_notifications: bool,
+    is_9_2: bool,
     /// The client that may be blocked in a move.
     mover: Option<usize>,
 }
 
 impl Script {
-    pub(super) fn new(mut random: Random) -> Script {
+    pub(super) fn new(mut random: Random, is_9_2: bool) -> Script {
         let classes = [
             "$q", "$q", "$q", "$l", "$l", "$z", "$s", "$h", "$t", "$u", "$p",
         ];
@@ -153,19 +166,25 @@ impl Script {
         let known = lines(SHAPES)
             .chain(lines(VALKEY_9_SHAPES))
             .filter(|shape| !is_left_out(shape));
-        let all = known.chain(lines(MORE)).chain(lines(MORE));
+        let all = known
+            .chain(lines(MORE))
+            .chain(lines(MORE))
+            .chain(lines(VALKEY_9_2_SHAPES).filter(|_| is_9_2));
         let is_wanted = |shape: &&str| {
             shape.contains("$k")
                 || shape.starts_with("swapdb")
                 || classes.iter().any(|class| shape.contains(class))
         };
         let data = match random.below(8) {
-            0 => lines(CONSUMERS).collect(),
+            0 => lines(CONSUMERS)
+                .chain(lines(DELETIONS).filter(|_| is_9_2))
+                .collect(),
             _ => all.filter(is_wanted).collect(),
         };
         Script {
             data,
             has_notifications: random.below(3) == 0,
+            is_9_2,
             mover: None,
             random,
         }
@@ -211,6 +230,7 @@ impl Script {
         let mut commands = match modes[client] {
             Mode::Subscribed => vec![self.one_of(SUBSCRIBED)],
             Mode::InTransaction if choice < 3 => vec![self.one_of(IN_TRANSACTION)],
+            Mode::InTransaction if choice == 3 && self.is_9_2 => vec![self.one_of(CONDITIONS)],
             Mode::Free if choice < 2 => vec![self.one_of(CONNECTION)],
             // A blocked pop is served after a whole pipeline here, and after each command there.
             Mode::Free if choice < 5 && !modes.contains(&Mode::Popping) => {
@@ -239,7 +259,7 @@ impl Script {
         // When one transaction fills the keys of several clients, several orders are right.
         let poppers = modes.iter().filter(|mode| **mode == Mode::Popping);
         if commands[0][0] == "exec" && poppers.count() > 1 {
-            commands[0][0] = "discard".into();
+            commands[0] = vec!["discard".into()];
         }
         // A change of a stream's groups aborts a transaction only here.
         if commands[0][0] == "watch" {

@@ -79,6 +79,27 @@ impl Value {
         self.text().parse().unwrap()
     }
 
+    /// Whether it has a sum with all 17 decimal places, such as 302.51200000000000001.
+    pub(super) fn has_rounding_error(&self) -> bool {
+        let places = self.text().split_once('.').map_or("", |it| it.1);
+        places.len() == 17 && (places.contains("00000000") || places.contains("99999999"))
+            || self.items().iter().any(Value::has_rounding_error)
+    }
+
+    /// Valkey 9.1 counts trimmed entries in a group's lag, until the group reads again.
+    pub(super) fn lower_lags_to(&mut self, ours: &Value) {
+        let Value::List(_, items) = self else { return };
+        let mut is_lag = false;
+        for (theirs, ours) in items.iter_mut().zip(ours.items()) {
+            let lags = [&*theirs, ours].map(|it| it.text().parse::<u64>());
+            if is_lag && matches!(lags, [Ok(theirs), Ok(ours)] if ours < theirs) {
+                *theirs = ours.clone();
+            }
+            theirs.lower_lags_to(ours);
+            is_lag = ours.text() == "lag";
+        }
+    }
+
     /// Whether it is a published message. No stored value has these names.
     pub(super) fn is_message(&self) -> bool {
         let first = self.items().first().map(Value::text);

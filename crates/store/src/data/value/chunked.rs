@@ -268,6 +268,11 @@ impl<'a> Text<'a> {
         }
     }
 
+    /// Whether it has these bytes.
+    pub(crate) fn is(self, other: &[u8]) -> bool {
+        self.len() == other.len() && *self.bytes() == *other
+    }
+
     /// The byte at an offset; 0 behind the end.
     pub(crate) fn byte(self, offset: usize) -> u8 {
         let byte = match self {

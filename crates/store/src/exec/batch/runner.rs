@@ -37,7 +37,7 @@ const _: () = assert!(
 /// An op takes no further command when it has answers of so many bytes.
 const ENOUGH_BYTES: usize = 256 << 10;
 
-/// From level 3 on, XREAD and its relatives return entries of up to so many bytes, however they are run.
+/// From level 3 on, a consumer of a stream gets new entries of up to so many bytes, however they are run.
 const PAGE_BYTES: usize = 16 << 20;
 
 /// The error for what exceeds the limits of a long op.

@@ -6,12 +6,13 @@ use std::borrow::Cow;
 use electrode_vr::Context;
 use electrode_vr::rules::{Rule, kept};
 
+use super::guards::{self, Guard};
+use super::parts;
 use super::runner::{self, Runner};
-use super::{is_unchanged, parts, watched};
 use crate::Kv;
 use crate::answer::Answer;
 use crate::batch::commands::{put_bytes, put_words};
-use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, ReadIndex, TRACKED_READ, Unit};
+use crate::batch::{self, Header, Kind, MAX_BYTES, Marks, Outcome, ReadIndex, TRACKED_READ, Unit};
 use crate::command::{Command, Flags, Group};
 use crate::commands::call::{Failure, MAX_STEPS, NO_WORKING_MEMORY};
 use crate::commands::{Access, find, is_due};
@@ -139,17 +140,22 @@ impl Stage {
         self.fingerprints.contains(sender)
     }
 
-    /// Whether the unit's watched keys have their versions, and the absent ones weren't there in
-    /// between.
+    /// The outcome of a unit if a watched key has another version, an absent one was there in between, or a
+    /// condition doesn't hold.
     #[must_use]
-    pub fn is_unchanged(&self, unit: &Unit<'_>) -> bool {
-        let was_created = |(db, key, version): (u8, &[u8], i64)| {
-            let (key, after) = (hash_of(db, key), version.unsigned_abs().saturating_sub(1));
-            let by_this_op = || self.space.events.created.contains(&key);
-            version < 0 && (self.created.iter().any(|it| it.may_have(key, after)) || by_this_op())
+    pub fn failure_of_guards(&self, unit: &Unit<'_>) -> Option<Outcome<'static>> {
+        let was_created = |(db, key, guard): (u8, &[u8], Guard<'_>)| {
+            let Guard::Version(version @ ..0) = guard else {
+                return false;
+            };
+            let (key, after) = (hash_of(db, key), version.unsigned_abs() - 1);
+            self.created.iter().any(|it| it.may_have(key, after))
+                || self.space.events.created.contains(&key)
         };
-        let ignores = !kept(Rule::WatchSeesCreation);
-        is_unchanged(&self.space, unit) && (ignores || !watched(unit).any(was_created))
+        if kept(Rule::WatchSeesCreation) && guards::of(unit, self.level()).any(was_created) {
+            return Some(Outcome::Aborted);
+        }
+        guards::failure(&self.space, unit, self.level())
     }
 
     /// The error for a command, or for a whole transaction, that is refused because the store is full.
@@ -206,7 +212,7 @@ impl Stage {
     /// The same for a unit's watched keys.
     #[must_use]
     pub fn refusal_of_watched(&self, unit: &Unit<'_>) -> Option<Cow<'static, str>> {
-        watched(unit).find_map(|(_, key, _)| self.refusal_of_key(key))
+        guards::of(unit, self.level()).find_map(|(_, key, _)| self.refusal_of_key(key))
     }
 
     /// Begins a unit. False: it is a transaction that the quota refuses.

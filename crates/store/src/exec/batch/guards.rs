@@ -1,0 +1,54 @@
+//! What a transaction requires before it runs: the versions of its watched keys, and its conditions.
+
+use crate::batch::{Condition, Outcome, Unit, Words};
+use crate::data::keyspace::{INTERNAL, Keyspace};
+use crate::level;
+
+const NO_STRING: &str = "EXECABORT Transaction discarded because of: WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// One line of [`Unit::watched`].
+#[derive(Clone, Copy)]
+pub(super) enum Guard<'a> {
+    Version(i64),
+    Condition(Condition<'a>),
+}
+
+/// Each guard with its database and its key.
+pub(super) fn of<'a>(
+    unit: &Unit<'a>,
+    level: u32,
+) -> impl Iterator<Item = (u8, &'a [u8], Guard<'a>)> {
+    let (mut list, mut words) = (unit.watched, Words::new());
+    std::iter::from_fn(move || {
+        list.next_into(&mut words).then_some(())?;
+        let guard = match words[..] {
+            [_, _, version] => Guard::Version(i64::from_le_bytes(version.try_into().ok()?)),
+            [_, ref rest @ ..] if level >= level::SAFE_DEFAULTS => {
+                Guard::Condition(Condition::read(rest)?)
+            }
+            _ => return None,
+        };
+        let &[db @ ..INTERNAL] = words[0] else {
+            return None;
+        };
+        Some((db, words[1], guard))
+    })
+}
+
+/// The outcome of a unit that one of its guards stops.
+pub(super) fn failure(space: &Keyspace, unit: &Unit<'_>, level: u32) -> Option<Outcome<'static>> {
+    of(unit, level).find_map(|(db, key, guard)| {
+        space.select(db);
+        let holds = match guard {
+            Guard::Version(version) => {
+                Some(space.is_unchanged(key, version.max(0).cast_unsigned()))
+            }
+            Guard::Condition(condition) => condition.holds(space),
+        };
+        match holds {
+            Some(true) => None,
+            Some(false) => Some(Outcome::Aborted),
+            None => Some(Outcome::Refused(NO_STRING)),
+        }
+    })
+}
