@@ -143,7 +143,9 @@ pub(crate) fn run(arguments: &Import) -> ExitCode {
         Err(Failure::Following(error)) => (
             4,
             error,
-            "The group still follows, and takes no other writes. Remove the cause, and repeat the command to resume, or give up with --stop-following.",
+            "The group still follows, and takes no other writes. Remove the cause, and repeat the command to resume, or give up with --stop-following. \
+             If the cause is a write of the source that can never succeed, leave it out with --skip-command, or copy all data again: \
+             run --stop-following, empty the group, and repeat the command.",
         ),
         Err(Failure::Paused(error)) => (
             4,
@@ -187,9 +189,12 @@ impl Import {
             _ if self.stop_following => Ok(electrode_import::stop_following(
                 &self.destination(connect)?,
             )?),
-            Some(source) if self.cut_over => {
-                electrode_import::cut_over(&source, self.cluster, self.destination(connect)?)
-            }
+            Some(source) if self.cut_over => electrode_import::cut_over(
+                &source,
+                self.cluster,
+                self.destination(connect)?,
+                &|| false,
+            ),
             Some(source) if self.follow => {
                 electrode_import::follow(&options, &source, self.destination(connect)?)
             }
@@ -234,11 +239,15 @@ impl Import {
             }
             thread::sleep(Duration::from_millis(100));
         }
-        electrode_import::cut_over(source, self.cluster, destination).map_err(|failure| {
-            match failure {
-                Failure::Refused(error) => Failure::Following(error),
-                failure => failure,
-            }
+        let has_failed = || follower.is_finished();
+        let mut done = electrode_import::cut_over(source, self.cluster, destination, &has_failed);
+        if matches!(done, Err(Failure::Refused(_))) && has_failed() {
+            let followed = follower.join().unwrap_or_else(|panic| resume_unwind(panic));
+            done = followed.and(done);
+        }
+        done.map_err(|failure| match failure {
+            Failure::Refused(error) => Failure::Following(error),
+            failure => failure,
         })
     }
 

@@ -168,8 +168,15 @@ impl Connection {
             return copy_until(&mut self.stream, mark.as_bytes(), &mut file);
         }
         let Head::Bulk(length) = head else {
+            let remedy = match reply.split(' ').next() {
+                Some("-NOMASTERLINK") => {
+                    "It is a replica without its master: give the master's URL"
+                }
+                Some("-LOADING") => "Wait until it has loaded its data",
+                _ => "Give the password of a user with +sync by --password-file",
+            };
             bail!(
-                "SYNC failed: {}. Give the password of a user with +sync by --password-file, or import an RDB file that the server has saved",
+                "SYNC failed: {}. {remedy}, or import an RDB file that the server has saved",
                 shown(&reply)
             );
         };

@@ -100,6 +100,7 @@ fn catch_up(
     destination: &Destination,
     masters: &mut Masters,
     timeout: Duration,
+    has_failed: &dyn Fn() -> bool,
 ) -> Result<Vec<Position>> {
     let nodes: Vec<_> = masters.0.iter().map(|it| it.0.clone()).collect();
     let (until, layout) = (Instant::now() + timeout, layout(&nodes, destination));
@@ -112,6 +113,7 @@ fn catch_up(
         let Some(why) = positions.iter().find_map(|it| lack(it, &ends)) else {
             return Ok(positions);
         };
+        ensure!(!has_failed(), "the importer has stopped, and {why}");
         ensure!(
             Instant::now() < until,
             "{}: after {timeout:?} {why}; a cut-over needs a running `electrode import --follow`",
@@ -191,6 +193,7 @@ fn drain(
     is_cluster: bool,
     destination: &Destination,
     sentinels: &mut [Sentinel],
+    has_failed: &dyn Fn() -> bool,
 ) -> Result<(Vec<Position>, Instant), Failure> {
     let nodes = nodes::find(source, is_cluster).with_context(|| source.server.to_string())?;
     let open = |node: &Node| {
@@ -202,7 +205,7 @@ fn drain(
     let mut masters = Masters(nodes.iter().map(open).collect::<Result<_>>()?);
     for _ in 0..CLOSE.1 {
         let began = Instant::now();
-        catch_up(destination, &mut masters, source.timeout)?;
+        catch_up(destination, &mut masters, source.timeout, has_failed)?;
         if began.elapsed() < CLOSE.0 {
             break;
         }
@@ -218,14 +221,14 @@ fn drain(
     pause(&mut masters.0[0].1, 2 * LAST_WRITE).with_context(|| nodes[0].name())?;
     let mut drain = || {
         masters.each(|it| pause(it, 2 * LAST_WRITE))?;
-        catch_up(destination, &mut masters, LAST_WRITE)?;
+        catch_up(destination, &mut masters, LAST_WRITE, has_failed)?;
         masters.each(|it| pause(it, FOR_GOOD))?;
         ensure!(
             nodes::find(source, is_cluster)? == nodes,
             "its masters or slots have changed: repeat the cut-over"
         );
         // The second wait covers writes after a first pause that ran out.
-        catch_up(destination, &mut masters, LAST_WRITE)
+        catch_up(destination, &mut masters, LAST_WRITE, has_failed)
     };
     drain()
         .map(|positions| (positions, paused))
@@ -275,13 +278,19 @@ pub fn check(source: &Source, is_cluster: bool, destination: &Destination) -> Re
 }
 
 /// Pauses the source's writes, waits for the last one, and lets the groups take writes.
-pub fn run(source: &Source, is_cluster: bool, destination: Destination) -> Result<(), Failure> {
+/// `has_failed` says whether an importer in this process has stopped.
+pub fn run(
+    source: &Source,
+    is_cluster: bool,
+    destination: Destination,
+    has_failed: &dyn Fn() -> bool,
+) -> Result<(), Failure> {
     let destination = destination.owners_only();
     if destination.positions()?.contains(&Position::Ending) {
         return Err(Failure::Refused(anyhow::Error::msg(INTERRUPTED)));
     }
     let mut sentinels = prepare(source, is_cluster, &destination)?;
-    let drained = drain(source, is_cluster, &destination, &mut sentinels);
+    let drained = drain(source, is_cluster, &destination, &mut sentinels, has_failed);
     if let Err(Failure::Refused(_)) = drained {
         sentinels.iter_mut().for_each(Sentinel::resume);
     }

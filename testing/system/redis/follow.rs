@@ -318,6 +318,8 @@ fn what_cannot_be_followed_is_named_and_changes_nothing() {
         1,
         "bytes behind",
     );
+    let moving = [&follow[..], &["--cut-over", "--timeout", "3600"]].concat();
+    expect(&group, &moving, 4, "--skip-command PFDEBUG");
     call::<()>(&mut redis, "set unpaused 1");
     expect(
         &group,
