@@ -41,6 +41,8 @@ pub enum Answer<'a> {
     Table(u32),
     /// `*2`; nothing: two answers follow, a key and its value.
     Row,
+    /// A bulk string; `,`: the digits of a number that may be more precise than a double. From level 7 on.
+    Decimal(&'a str),
 }
 
 /// Copies them at once. By default serde writes bytes one by one.

@@ -134,6 +134,8 @@ pub(crate) struct Events {
     /// The event of the command that is being executed, and whether it has that without a change too.
     event: &'static str,
     always: bool,
+    /// How many changes were reported, also while nobody wanted them.
+    pub(crate) reported: u64,
     /// Whether the command reports its changes itself.
     pub(crate) muted: bool,
     list: Vec<Event>,
@@ -174,6 +176,7 @@ impl Events {
 
     /// A key has changed. Without an event it is that of the command.
     pub(crate) fn changed(&mut self, db: u8, event: Option<&'static str>, key: &[u8]) {
+        self.reported += 1;
         self.expired += u64::from(event == Some("expired"));
         if self.wanted.keys && (!self.muted || matches!(event, Some("expired" | FIELDS_EXPIRED))) {
             self.list.push(Event::Changed {
@@ -186,7 +189,7 @@ impl Events {
 
     /// Whether the command has an event even if it leaves a value as it was.
     pub(crate) fn reports_always(&self) -> bool {
-        self.wanted.keys && self.always
+        self.always
     }
 
     /// All keys of a database, or of all of them, were removed or replaced.

@@ -210,6 +210,8 @@ msetex 1:$s:$v|2:$s:$v:$s:$v nx|xx? keepttl|ex:$r|px:$r|exat:9999999999|pxat:999
 /// What Valkey 9.2 has added.
 pub const VALKEY_9_2_SHAPES: &str = "
 increx $s nx|xx? byint:$n? lbound:$n? ubound:$n? saturate? persist|ex:$r|px:$r|pxat:$w? enx?
+increx huge byfloat 10000000000000001|-10000000000000003
+increx tiny byfloat 0.0000152587890625
 increx big byint 9223372036854775807|-9223372036854775808|5 lbound:9223372036854775800|ubound:-9223372036854775800? saturate?
 increx $s nx|xx? byfloat $d lbound:$d? ubound:$d? saturate? persist|ex:$r|exat:$w?
 increx $s ubound 3 ex 100000000 enx
@@ -221,7 +223,7 @@ zrangebyscore|zrevrangebyscore $z $c $c xx limit:$n:$n?
 zrangebylex|zrevrangebylex $y $x $x xx
 zrangestore $z $z 0 1 xx
 set $s a|b|$v ifne:a|ifne:$v get?
-delex $s ifeq:a|ifne:a|ifeq:$v|ifne:$v
+delex $s ifeq:a|ifne:a|ifeq:$v|ifne:$v|x:a
 xadd $q $i $m $v
 xgroup create $q g1|g2 0 mkstream
 xreadgroup group g1|g2 c1|c2 count 2 streams $q >
@@ -233,7 +235,7 @@ xackdel $q g1|g2 keepref|delref|acked? ids:1:$i|ids:4:$i:$i:$i:$i
 pub const REDIS_8_SHAPES: &str = "
 set $s a|b|$v ifeq:a|ifne:a|ifeq:$v|ifne:$v? get? keepttl|pxat:9999999999999?
 set $s a|b ifdeq|ifdne e6c632b61e964e1f|E6C632B61E964E1F|0000000000000000
-delex $k ifeq:a|ifne:a|ifeq:$v|ifne:$v|ifeq|x:a?
+delex $k ifeq:a|ifne:a|ifeq:$v|ifne:$v|ifeq?
 delex $s ifdeq|ifdne e6c632b61e964e1f|0000000000000000|x
 digest $s
 xadd $q $i $m $v

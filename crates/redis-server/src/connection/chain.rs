@@ -456,7 +456,7 @@ impl Connection {
                 }
                 None => {
                     let is_known = Some(self.request.level) <= service.level;
-                    let shares_index = is_covered && is_known && !self.request.writes();
+                    let shares_index = is_covered && is_known && self.request.is_local();
                     self.request.state = State::resumed(self.chain.index.filter(|_| shares_index));
                     (self.request.since, self.request.first_turn) = (service.now, None);
                 }

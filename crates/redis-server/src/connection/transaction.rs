@@ -260,8 +260,14 @@ impl Connection {
 
     /// An error of EXEC itself ends the transaction. A client of a cluster has to see a redirection as it is.
     pub(super) fn refuse_exec(&mut self, service: &mut Service, error: &str) {
-        self.take_transaction(service);
-        match error.split(' ').next() {
+        let slots = self.take_transaction(service).and_then(|it| it.0.slots);
+        let mut words = error.split(' ');
+        let (kind, slot) = (words.next(), words.next().and_then(|it| it.parse().ok()));
+        match kind {
+            // The other group would redirect the queued commands.
+            Some("MOVED") if slots.is_some() && slots != slot.map(|it| (it, it)) => {
+                self.say(&Answer::Error(super::routing::CROSS_SLOT))
+            }
             Some("MOVED" | "CLUSTERDOWN" | "CROSSSLOT") => self.say(&Answer::Error(error)),
             _ => self.say(&Answer::Error(&format!("{DISCARDED}: {error}"))),
         }

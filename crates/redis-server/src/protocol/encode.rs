@@ -39,6 +39,8 @@ impl Protocol {
                 Some(whole) => bulk(whole.format_into(&mut NumBuffer::new()).as_bytes(), out),
                 None => bulk(format_double(number).as_bytes(), out),
             },
+            Answer::Decimal(digits) if three => line(b',', digits, out),
+            Answer::Decimal(digits) => bulk(digits.as_bytes(), out),
             Answer::Boolean(yes) if three => out.extend(if yes { b"#t\r\n" } else { b"#f\r\n" }),
             Answer::Boolean(yes) => head(b':', u8::from(yes), out),
             Answer::Bulk(bytes) => bulk(bytes, out),

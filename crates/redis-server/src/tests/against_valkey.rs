@@ -131,6 +131,19 @@ fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String>
         if adds_floats && outputs[client][1].iter().any(Value::has_rounding_error) {
             break;
         }
+        // Valkey wakes no client when a STORE replaces a key of another type.
+        let stores = commands.iter().flatten().any(|it| it.ends_with("store"));
+        let is_served_only_here = |(session, [ours, theirs]): (&Session, &[Vec<Value>; 2])| {
+            let replies = |all: &[Value]| all.iter().filter(|it| !it.is_message()).count();
+            session
+                .waiting
+                .front()
+                .is_some_and(|it| it[0].starts_with("bz"))
+                && replies(ours) > replies(theirs)
+        };
+        if stores && sessions.iter().zip(&outputs).any(is_served_only_here) {
+            break;
+        }
         for (client, output) in outputs.into_iter().enumerate() {
             count += sessions[client].on_output(output).map_err(|difference| {
                 let latest = history[history.len().saturating_sub(shown)..].join("\n");

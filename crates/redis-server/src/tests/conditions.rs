@@ -47,6 +47,11 @@ fn pipelined_conditions_see_the_transactions_before_them() {
         lab.say(&client, input.as_bytes()),
         "+OK +QUEUED *1 :1 +OK +QUEUED *-1 +OK *0 +OK *-1 "
     );
+    // The read before it stays out of the log.
+    assert_eq!(
+        lab.say(&client, b"exists n\nmulti\nexists n\nexec nx n\n"),
+        ":1 +OK +QUEUED *-1 "
+    );
 }
 
 #[test]

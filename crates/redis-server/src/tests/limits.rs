@@ -78,7 +78,7 @@ fn the_subscriptions_of_a_closed_connection_end_a_few_at_a_time() {
 }
 
 #[test]
-fn a_read_of_a_stream_that_no_next_read_continues_returns_every_entry() {
+fn only_a_consumer_without_a_count_gets_a_stream_in_pages() {
     let mut lab = Lab::new("");
     let client = lab.connect();
     let entry = command(&["xadd", "s", "*", "field", &"v".repeat(900 << 10)]);
@@ -95,6 +95,9 @@ fn a_read_of_a_stream_that_no_next_read_continues_returns_every_entry() {
     };
     assert_eq!(entries(b"xread streams s 0\n"), 20);
     assert_eq!(entries(b"xread count 19 streams s 0\n"), 19);
+    assert_eq!(entries(b"xread count 19 block 1 streams s 0\n"), 19);
+    assert_eq!(entries(b"xreadgroup group g c count 19 streams s >\n"), 19);
+    entries(b"xgroup setid s g 0\n");
     let pages = [(); 2].map(|()| entries(b"xreadgroup group g c streams s >\n"));
     assert_eq!(pages, [18, 2]);
     assert_eq!(entries(b"xreadgroup group g c streams s 0\n"), 20);

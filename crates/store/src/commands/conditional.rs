@@ -105,15 +105,17 @@ fn delex(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
             "ERR wrong number of arguments for 'delex' command",
         ));
     }
+    let comparison = || {
+        let unknown = Failure::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+        Comparison::read(condition).ok_or(unknown)
+    };
+    if call.level() >= level::SAFE_DEFAULTS && !condition.is_empty() {
+        comparison()?;
+    }
     let holds = match space.entry(key).map(|entry| entry.value.text()) {
         None => false,
         Some(_) if condition.is_empty() => true,
-        Some(Some(known)) => {
-            let unknown = Failure::error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
-            Comparison::read(condition)
-                .ok_or(unknown)?
-                .holds(call, Some(known))?
-        }
+        Some(Some(known)) => comparison()?.holds(call, Some(known))?,
         Some(_) if call.level() >= level::SAFE_DEFAULTS => return Err(Failure::WRONG_TYPE),
         Some(_) => {
             return Err(Failure::error(

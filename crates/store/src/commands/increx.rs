@@ -74,7 +74,10 @@ trait Number: Copy + PartialOrd + Display {
     /// `None`: the result is out of range.
     fn plus(self, other: Self) -> Option<Self>;
     fn minus(self, other: Self) -> Option<Self>;
-    fn answer(self) -> Answer<'static>;
+
+    fn answer(self, call: &mut Call<'_>) -> Done {
+        call.answer(Answer::Decimal(&self.to_string()))
+    }
 }
 
 impl Number for i64 {
@@ -94,8 +97,8 @@ impl Number for i64 {
         self.checked_sub(other)
     }
 
-    fn answer(self) -> Answer<'static> {
-        Answer::Integer(self)
+    fn answer(self, call: &mut Call<'_>) -> Done {
+        call.integer(self)
     }
 }
 
@@ -114,10 +117,6 @@ impl Number for f64 {
     fn minus(self, other: f64) -> Option<f64> {
         self.plus(-other)
     }
-
-    fn answer(self) -> Answer<'static> {
-        Answer::Double(self)
-    }
 }
 
 impl Number for Decimal {
@@ -134,10 +133,6 @@ impl Number for Decimal {
 
     fn minus(self, other: Decimal) -> Option<Decimal> {
         Decimal::minus(self, other)
-    }
-
-    fn answer(self) -> Answer<'static> {
-        Answer::Double(self.to_string().parse().expect("it is a number"))
     }
 }
 
@@ -200,9 +195,9 @@ fn increment<N: Number>(space: &mut Keyspace, call: &mut Call<'_>, options: &Opt
     let applied = new.map_or(Some(N::ZERO), |new| new.minus(old));
     let applied = applied.ok_or(Failure::error("ERR applied increment would overflow"))?;
     let number = new.unwrap_or(old);
-    [Answer::Array(2), number.answer(), applied.answer()]
-        .into_iter()
-        .try_for_each(|item| call.answer(item))?;
+    call.answer(Answer::Array(2))?;
+    number.answer(call)?;
+    applied.answer(call)?;
     if new.is_some() {
         let old_deadline = old_deadline.unwrap_or(0);
         let deadline = deadline.filter(|_| !options.keeps_ttl || old_deadline == 0);

@@ -286,8 +286,8 @@ fn xreadgroup(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
     let reading = Reading::read(call, 4, true)?;
     call.spend(reading.keys.len() * GIVEN)?;
     // The next read gets the new entries that a page leaves out. It wouldn't get the rest of a consumer's history.
-    let needs_all =
-        call.level() >= level::SAFE_DEFAULTS && reading.from.iter().any(|from| *from != b">");
+    let reads_history = reading.from.iter().any(|from| *from != b">");
+    let needs_all = call.level() >= level::SAFE_DEFAULTS && (reads_history || reading.has_count());
     let mut reader = Reader {
         group: name,
         consumer,

@@ -478,6 +478,11 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
+    /// Whether the client can take fewer entries than it has asked for as the end of the stream.
+    pub(super) fn has_count(&self) -> bool {
+        self.count != usize::MAX
+    }
+
     pub(super) fn read(call: &Call<'a>, mut at: usize, in_group: bool) -> Done<Reading<'a>> {
         let words = call.words;
         let (mut count, mut waits, mut acknowledged) = (usize::MAX, false, false);
@@ -539,7 +544,8 @@ fn level_of_xread(words: &[&[u8]]) -> u32 {
     }
 }
 
-/// The new entries of each stream. A client that waits reads in a loop, so it gets only as many as fit a page. If there is none and the client waits, the
+/// The new entries of each stream. A client that waits and gives no count reads in a loop, so it gets only as many as fit a page.
+/// If there is none and the client waits, the
 /// answer has the IDs to go on from, since a `$` means the last one at this time. The server in front
 /// keeps them.
 fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
@@ -571,10 +577,11 @@ fn xread(space: &Keyspace, call: &mut Call<'_>) -> Done {
         };
         let entries = stream.entries(first, Id::MAX);
         let wanted = entries.start..entries.end.min(entries.start.saturating_add(reading.count));
-        let count = match reading.waits || call.level() < level::SAFE_DEFAULTS {
-            true => fitting(call, stream, wanted, taken),
-            false => wanted.len(),
-        };
+        let count =
+            match reading.waits && !reading.has_count() || call.level() < level::SAFE_DEFAULTS {
+                true => fitting(call, stream, wanted, taken),
+                false => wanted.len(),
+            };
         if count > 0 {
             let chosen = entries.start..entries.start + count;
             taken += stream.parts().bytes_between(chosen.clone()) + key.len() + 64 * count;

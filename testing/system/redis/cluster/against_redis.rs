@@ -83,13 +83,14 @@ fn has_the_same_replies(program: &'static str, more: &str) {
         assert_eq!(replies(ours, lines), replies(theirs, lines), "{lines}");
     }
     // An error of EXEC's conditions ends the transaction.
-    for (key, error) in [("a", "-MOVED 15495 OTHER"), ("c", "-CROSSSLOT")] {
+    assert!(replies(ours, "multi;exec nx a;exists {b}4").contains("-MOVED 15495 OTHER\r\n:0"));
+    for key in ["a", "c"] {
         let replies = replies(
             ours,
             &format!("multi;incr {{b}}4;exec nx {key};exists {{b}}4"),
         );
         assert!(
-            replies.contains(error) && replies.contains("\n:0\r"),
+            replies.contains("-CROSSSLOT") && replies.contains("\n:0\r"),
             "{replies}"
         );
     }

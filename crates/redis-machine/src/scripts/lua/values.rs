@@ -66,6 +66,10 @@ pub(super) fn to_lua<'a>(
         Answer::Verbatim(text) => return text.into_lua(lua),
         Answer::Double(number) if three => return tagged("double", Value::Number(number)),
         Answer::Double(number) => return format_double(number).into_lua(lua),
+        Answer::Decimal(digits) if three => {
+            return tagged("double", Value::Number(digits.parse().unwrap_or(f64::NAN)));
+        }
+        Answer::Decimal(digits) => return digits.into_lua(lua),
         Answer::Status(text) => return tagged("ok", text.into_lua(lua)?),
         Answer::Error(text) => return tagged("err", text.into_lua(lua)?),
         Answer::Map(count) | Answer::Table(count) | Answer::Set(count) if three => {

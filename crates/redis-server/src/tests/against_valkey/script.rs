@@ -221,6 +221,18 @@ impl Script {
         words
     }
 
+    fn pipelined_transaction(&mut self) -> Vec<Words> {
+        let exec = match self.is_9_2 && self.random.below(2) == 0 {
+            true => self.one_of(CONDITIONS),
+            false => vec!["exec".into()],
+        };
+        let [before, within] = [(); 2].map(|()| {
+            let words = Some(self.on_data()).filter(|words| !may_block(words));
+            words.unwrap_or_else(|| self.one_of("exists $k"))
+        });
+        vec![before, vec!["multi".into()], within, exec]
+    }
+
     /// A client that isn't blocked, and its next pipeline.
     pub(super) fn next_step(&mut self, modes: [Mode; CLIENTS]) -> (usize, Vec<Words>) {
         let is_blocked = |client: &usize| matches!(modes[*client], Mode::Reading | Mode::Popping);
@@ -232,6 +244,15 @@ impl Script {
             Mode::InTransaction if choice < 3 => vec![self.one_of(IN_TRANSACTION)],
             Mode::InTransaction if choice == 3 && self.is_9_2 => vec![self.one_of(CONDITIONS)],
             Mode::Free if choice < 2 => vec![self.one_of(CONNECTION)],
+            // A transaction behind another request is sent before that has its reply.
+            Mode::Free
+                if choice == 2
+                    && !modes
+                        .iter()
+                        .any(|it| matches!(it, Mode::Reading | Mode::Popping)) =>
+            {
+                self.pipelined_transaction()
+            }
             // A blocked pop is served after a whole pipeline here, and after each command there.
             Mode::Free if choice < 5 && !modes.contains(&Mode::Popping) => {
                 (0..3).map(|_| self.on_data()).collect()

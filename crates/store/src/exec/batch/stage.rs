@@ -248,6 +248,7 @@ impl Stage {
     pub fn call(&mut self, words: &[&[u8]]) -> &[u8] {
         let (seed, db) = (self.runner.seed, self.db());
         let (changes, steps) = (self.space.changes(), self.runner.steps);
+        let reported = self.space.events.reported;
         let quota = self.quota.filter(|_| !self.is_exempt);
         let was_full = quota.is_some() && self.is_full();
         // No other replica executes a read of the stage, so it gives this release's corrected reply.
@@ -268,7 +269,9 @@ impl Stage {
             .runner
             .run(&mut Access::Write(&mut self.space), words, quota);
         let publishes = || find(words[0]).is_some_and(|it| it.group == Group::PubSub);
-        if self.space.changes() != changes || publishes() {
+        // A write that leaves its value as it was may still have an event.
+        let has_event = self.space.events.reported != reported;
+        if self.space.changes() != changes || has_event || publishes() {
             self.effects.extend(seed.to_le_bytes());
             self.effects.push(db);
             put_words(words, &mut self.effects);
