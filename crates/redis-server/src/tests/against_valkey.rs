@@ -107,6 +107,39 @@ impl Session {
     }
 }
 
+/// Whether a known difference has just given the two stores other data, so that the seed can't go on.
+fn have_parted(
+    history: &[String],
+    commands: &[Words],
+    client: usize,
+    sessions: &[Session],
+    outputs: &[[Vec<Value>; 2]],
+) -> bool {
+    let has_sent = |word| history.iter().any(|line| line.contains(word));
+    let [ours, theirs] = &outputs[client];
+    // Sums of floats are exact here.
+    let is_rounded = has_sent("float") && theirs.iter().any(Value::has_rounding_error);
+    // A swap aborts a transaction here also for a watched key that neither database has.
+    let is_aborted = |all: &[Value]| {
+        all.iter()
+            .rfind(|it| !it.is_message())
+            .is_some_and(Value::is_null)
+    };
+    let executes = commands.last().is_some_and(|it| it[0] == "exec");
+    let aborts = has_sent("swapdb") && executes && is_aborted(ours) && !is_aborted(theirs);
+    // Valkey wakes no client when a STORE replaces a key of another type.
+    let stores = commands.iter().flatten().any(|it| it.ends_with("store"));
+    let replies = |all: &[Value]| all.iter().filter(|it| !it.is_message()).count();
+    let is_served_only_here = |(session, [ours, theirs]): (&Session, &[Vec<Value>; 2])| {
+        let pops = session
+            .waiting
+            .front()
+            .is_some_and(|it| it[0].starts_with("bz"));
+        pops && replies(ours) > replies(theirs)
+    };
+    is_rounded || aborts || stores && sessions.iter().zip(outputs).any(is_served_only_here)
+}
+
 /// Returns how many replies and messages were equal, or the difference and the `shown` commands before it.
 fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String> {
     let is_9_2 = valkey.is_valkey_9_2();
@@ -126,22 +159,7 @@ fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String>
         );
         sessions[client].waiting.extend(commands.iter().cloned());
         let outputs = pair.exchange(client, &commands);
-        // The sum is exact here, so the two stores have other strings from now on.
-        let adds_floats = history.iter().any(|line| line.contains("float"));
-        if adds_floats && outputs[client][1].iter().any(Value::has_rounding_error) {
-            break;
-        }
-        // Valkey wakes no client when a STORE replaces a key of another type.
-        let stores = commands.iter().flatten().any(|it| it.ends_with("store"));
-        let is_served_only_here = |(session, [ours, theirs]): (&Session, &[Vec<Value>; 2])| {
-            let replies = |all: &[Value]| all.iter().filter(|it| !it.is_message()).count();
-            session
-                .waiting
-                .front()
-                .is_some_and(|it| it[0].starts_with("bz"))
-                && replies(ours) > replies(theirs)
-        };
-        if stores && sessions.iter().zip(&outputs).any(is_served_only_here) {
+        if have_parted(&history, &commands, client, &sessions, &outputs) {
             break;
         }
         for (client, output) in outputs.into_iter().enumerate() {

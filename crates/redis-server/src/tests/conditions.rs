@@ -1,4 +1,4 @@
-//! The conditions of EXEC.
+//! What aborts a transaction: the conditions of EXEC, and swaps of its watched keys.
 
 use electrode_store::{Kv, level};
 
@@ -85,4 +85,21 @@ fn new_options_are_refused_beside_the_previous_release() {
         assert!(replies.contains("release"), "{input}: {replies}");
     }
     assert_eq!(lab.say(&client, b"exists n\nexists s\n"), ":0 :1 ");
+}
+
+#[test]
+fn a_swap_that_was_undone_aborts_a_transaction() {
+    let mut lab = Lab::new("");
+    let client = lab.connect();
+    lab.say(&client, b"set here 1\nselect 1\nset there 1\nselect 0\n");
+    for key in ["here", "there"] {
+        for (between, reply) in [
+            ("swapdb 0 1\nswapdb 1 0", ABORTED),
+            ("swapdb 1 2\nswapdb 2 1", "*0 "),
+        ] {
+            let input = format!("watch {key}\n{between}\nmulti\nexec\n");
+            let replies = lab.say(&client, input.as_bytes());
+            assert_eq!(replies, format!("+OK +OK +OK +OK {reply}"), "{input}");
+        }
+    }
 }

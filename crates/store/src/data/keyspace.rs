@@ -824,6 +824,18 @@ impl Keyspace {
         self.databases.swap(one, other);
         self.events.flushed(Some(one));
         self.events.flushed(Some(other));
+        if self.level.0 >= crate::level::SAFE_DEFAULTS {
+            for db in [one, other] {
+                self.within(INTERNAL, |space| space.put_string(&swap_mark(db), b"", 0));
+            }
+        }
+    }
+
+    /// The version that the selected database's last swap has given to all of its keys, for WATCH. Their own
+    /// versions don't show a swap that was undone, and an absent key has none.
+    pub(crate) fn swap_version(&self) -> u64 {
+        let mark = self.database(INTERNAL).stored(&swap_mark(self.selected()));
+        mark.map_or(0, |entry| entry.version)
     }
 
     fn replace(&mut self, db: u8, database: Database) -> Database {
@@ -837,4 +849,9 @@ impl Keyspace {
     pub(crate) fn discard(self) {
         self.databases.discard();
     }
+}
+
+/// The internal key that a swap of this database sets.
+fn swap_mark(db: u8) -> [u8; 5] {
+    [b's', b'w', b'a', b'p', db]
 }

@@ -79,6 +79,10 @@ impl Value {
         self.text().parse().unwrap()
     }
 
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Value::Line(line) if ["_", "*-1"].contains(&&line[..]))
+    }
+
     /// Whether it has a sum with all 17 decimal places, such as 302.51200000000000001.
     pub(super) fn has_rounding_error(&self) -> bool {
         let places = self.text().split_once('.').map_or("", |it| it.1);

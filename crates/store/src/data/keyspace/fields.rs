@@ -61,7 +61,7 @@ impl Keyspace {
 
     /// Whether a key exists, and has fields that have expired and haven't been removed.
     #[inline]
-    pub(super) fn has_expired_fields(&self, key: &[u8]) -> bool {
+    pub(crate) fn has_expired_fields(&self, key: &[u8]) -> bool {
         let now = self.clocks;
         self.current().hashes_due().first_passed(now).is_some()
             && (self.entry(key)).is_some_and(|entry| entry.has_field_due(now))

@@ -35,14 +35,28 @@ pub(super) fn of<'a>(
     })
 }
 
+/// What WATCH returns for a key. See [`Unit::watched`].
+pub(super) fn version(space: &Keyspace, key: &[u8]) -> i64 {
+    match space.version(key) {
+        0 => -space.changes().cast_signed() - 1,
+        own => own.max(space.swap_version()).cast_signed(),
+    }
+}
+
+fn is_unchanged(space: &Keyspace, key: &[u8], watched: i64) -> bool {
+    match watched {
+        ..0 => space.version(key) == 0 && space.swap_version() < watched.unsigned_abs(),
+        0 => space.version(key) == 0,
+        _ => version(space, key) == watched && !space.has_expired_fields(key),
+    }
+}
+
 /// The outcome of a unit that one of its guards stops.
 pub(super) fn failure(space: &Keyspace, unit: &Unit<'_>, level: u32) -> Option<Outcome<'static>> {
     of(unit, level).find_map(|(db, key, guard)| {
         space.select(db);
         let holds = match guard {
-            Guard::Version(version) => {
-                Some(space.is_unchanged(key, version.max(0).cast_unsigned()))
-            }
+            Guard::Version(watched) => Some(is_unchanged(space, key, watched)),
             Guard::Condition(condition) => condition.holds(space),
         };
         match holds {

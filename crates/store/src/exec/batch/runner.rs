@@ -1,5 +1,6 @@
 //! Runs the commands of units within the limits of an op.
 
+use super::guards;
 use super::prefetch;
 use crate::answer::{Answer, Answers};
 use crate::batch::{DATABASES, MAX_BYTES, Outcome, ReadIndex, Unit, Words};
@@ -397,12 +398,7 @@ fn relay(space: &mut Access<'_>, call: &mut Call<'_>) -> Done {
 fn watch(space: &Keyspace, call: &mut Call<'_>) -> Done {
     let keys = &call.words[1..];
     call.items(Answer::Array, keys.len())?;
-    keys.iter().try_for_each(|key| {
-        call.integer(match space.version(key) {
-            0 => -space.changes().cast_signed() - 1,
-            version => version.cast_signed(),
-        })
-    })
+    (keys.iter()).try_for_each(|key| call.integer(guards::version(space, key)))
 }
 
 /// Whether a command of the unit may make the store larger at this level.
