@@ -112,7 +112,6 @@ fn have_parted(
     history: &[String],
     commands: &[Words],
     client: usize,
-    sessions: &[Session],
     outputs: &[[Vec<Value>; 2]],
 ) -> bool {
     let has_sent = |word| history.iter().any(|line| line.contains(word));
@@ -127,17 +126,15 @@ fn have_parted(
     };
     let executes = commands.last().is_some_and(|it| it[0] == "exec");
     let aborts = has_sent("swapdb") && executes && is_aborted(ours) && !is_aborted(theirs);
-    // Valkey wakes no client when a STORE replaces a key of another type.
-    let stores = commands.iter().flatten().any(|it| it.ends_with("store"));
-    let replies = |all: &[Value]| all.iter().filter(|it| !it.is_message()).count();
-    let is_served_only_here = |(session, [ours, theirs]): (&Session, &[Vec<Value>; 2])| {
-        let pops = session
-            .waiting
-            .front()
-            .is_some_and(|it| it[0].starts_with("bz"));
-        pops && replies(ours) > replies(theirs)
+    // Valkey wakes no client when a STORE or a MOVE overwrites its key.
+    let overwrites = |words: &Words| {
+        let has = |end| words.iter().any(|it| it.ends_with(end));
+        has("store") || has("move") && has("replace")
     };
-    is_rounded || aborts || stores && sessions.iter().zip(outputs).any(is_served_only_here)
+    let replies = |all: &[Value]| all.iter().filter(|it| !it.is_message()).count();
+    let is_served_only_here = |[ours, theirs]: &[Vec<Value>; 2]| replies(ours) > replies(theirs);
+    let may_wake = commands.iter().any(overwrites);
+    is_rounded || aborts || may_wake && outputs.iter().any(is_served_only_here)
 }
 
 /// Returns how many replies and messages were equal, or the difference and the `shown` commands before it.
@@ -159,7 +156,7 @@ fn compare(valkey: &mut Redis, seed: u64, shown: usize) -> Result<usize, String>
         );
         sessions[client].waiting.extend(commands.iter().cloned());
         let outputs = pair.exchange(client, &commands);
-        if have_parted(&history, &commands, client, &sessions, &outputs) {
+        if have_parted(&history, &commands, client, &outputs) {
             break;
         }
         for (client, output) in outputs.into_iter().enumerate() {
