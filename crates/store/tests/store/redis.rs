@@ -24,6 +24,8 @@ fn mistake_differs(words: &[String]) -> bool {
         // They may choose at random now, or Redis 7.0 checks another arity when it queues them.
         "spop" | "zrank" | "zrevrank" | "xgroup" | "xinfo" => true,
         name if name.ends_with("scan") => true,
+        // Valkey 9.2 has given them an option.
+        "move" | "sismember" => words.len() > 3,
         // Ranges by member are defined only for equal scores.
         "zadd" => has("zero"),
         // Redis doesn't look at the range if the key is missing.
