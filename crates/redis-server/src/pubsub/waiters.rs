@@ -390,10 +390,11 @@ impl Waiters {
                 .as_ref()
                 .filter(has_waited)
                 .map(|(entries, _)| entries);
-            // A new stream without entries ends the wait only if another key has a wrong type by now.
-            let may_end = news > 0 || self.all[&queued.who].keys.len() > 1;
-            if entries.is_some() || is_stream && may_end {
+            if entries.is_some() || is_stream && news > 0 {
                 clients[id].new_entries.add(&key.1, entries);
+                clients.order(id, Order::Retry);
+            } else if is_stream && self.all[&queued.who].keys.len() > 1 {
+                // A new stream without entries ends the wait if another key has a wrong type by now.
                 clients.order(id, Order::Retry);
             }
         }
