@@ -493,3 +493,19 @@ fn at_level_2_they_differ_only_in_sscan_and_zscan() {
         |name| (0..2000).any(|seed| run(seed, level::BATCHES).is_err_and(|why| why.contains(name)));
     assert!(!electrode_testkit::is_full() || found(": sscan "));
 }
+
+#[test]
+fn a_sorted_set_that_its_last_member_has_filled_is_no_larger_after_a_load() {
+    for longest in [200, 1000, 4000] {
+        let mut twins = Twins::new(0, level::LATEST);
+        let mut store = crate::support::Store::default();
+        for key in 0..60 {
+            let lengths = std::iter::repeat_n(100, 60 + key).chain([longest]);
+            for (at, length) in lengths.enumerate() {
+                store.run(&["zadd", &key.to_string(), "0", &format!("{at:x>length$}")]);
+            }
+        }
+        (twins.live, twins.restored) = (store.kv.clone(), store.kv);
+        twins.restore().unwrap();
+    }
+}

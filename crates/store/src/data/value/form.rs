@@ -19,7 +19,7 @@ use crate::data::tree::{
 pub(super) const PAGE: (usize, usize) = (512, 4000);
 
 /// The longest element in a page. Beside a longer one, the nodes of trees are a small part of the memory.
-const IN_PAGE: usize = 4000;
+pub(super) const IN_PAGE: usize = 4000;
 
 /// A tree with at most so many rows, and bytes in a snapshot, can become a page again. Every tiny hash is within these.
 const SHRUNK: (usize, u64) = (64, 2560);

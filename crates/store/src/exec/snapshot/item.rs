@@ -91,7 +91,7 @@ impl<'a> Item<'a> {
             }
             (Value::Set(set), Item::Member(member)) => set.add(member),
             (Value::Sorted(sorted), Item::Scored(member, score)) => {
-                sorted.set(member, score).is_none()
+                sorted.load(member, score).is_none()
             }
             (
                 Value::Stream(stream),
