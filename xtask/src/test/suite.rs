@@ -230,7 +230,8 @@ impl Suite {
         if size == Size::Long {
             command.env(electrode_testkit::LONG, "1");
         }
-        command.arg(format!("--test-threads={}", threads(&self.name, lane)));
+        let threads = threads(&self.name, lane, size);
+        command.arg(format!("--test-threads={threads}"));
         command.arg("--exact").args(tests);
         command.stdout(log.try_clone()?).stderr(log.try_clone()?);
         let mark = Mark::put(&mut command);
@@ -270,7 +271,7 @@ impl Suite {
 }
 
 /// The number of a suite's tests that run at a time.
-fn threads(suite: &str, lane: Lane) -> usize {
+fn threads(suite: &str, lane: Lane, size: Size) -> usize {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     // xtask's tests write scripts, which can't be run while another thread starts a process.
     if lane == Lane::Exclusive || suite.starts_with("xtask/") {
@@ -278,6 +279,9 @@ fn threads(suite: &str, lane: Lane) -> usize {
     } else if lane == Lane::Background {
         // More threads would together outweigh their low priority.
         cores
+    } else if size == Size::Full {
+        // The gate's groups move much data. Six on two slow cores miss their deadlines, and take twice as long in all.
+        (cores + 1).min(MAX_THREADS)
     } else {
         cores.clamp(MIN_THREADS, MAX_THREADS)
     }
@@ -306,8 +310,8 @@ mod tests {
 
     #[test]
     fn tests_that_need_the_machine_run_one_at_a_time() {
-        assert!(threads("cli/system", Lane::Foreground) >= MIN_THREADS);
-        assert_eq!(threads("cli/system", Lane::Exclusive), 1);
+        assert!(threads("cli/system", Lane::Foreground, Size::Tenth) >= MIN_THREADS);
+        assert_eq!(threads("cli/system", Lane::Exclusive, Size::Full), 1);
     }
 
     #[test]
