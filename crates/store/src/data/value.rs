@@ -28,7 +28,7 @@ use form::FormRef;
 
 pub(crate) use chunked::{CHUNK, Chunked, Joined, Text};
 pub(crate) use deadlines::DeadlinesRef;
-pub(crate) use form::Rows;
+pub(crate) use form::{Rows, Source};
 pub(crate) use hash::{Earlier, Hash, HashRef};
 pub(crate) use list::{End, List, ListRef};
 pub(crate) use set::{Set, SetRef};

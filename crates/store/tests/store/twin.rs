@@ -494,18 +494,36 @@ fn at_level_2_they_differ_only_in_sscan_and_zscan() {
     assert!(!electrode_testkit::is_full() || found(": sscan "));
 }
 
+/// A saved page may have passed its limit by any one element, and a load adds the elements in another order.
 #[test]
-fn a_sorted_set_that_its_last_member_has_filled_is_no_larger_after_a_load() {
-    for longest in [200, 1000, 4000] {
-        let mut twins = Twins::new(0, level::LATEST);
-        let mut store = crate::support::Store::default();
-        for key in 0..60 {
-            let lengths = std::iter::repeat_n(100, 60 + key).chain([longest]);
-            for (at, length) in lengths.enumerate() {
-                store.run(&["zadd", &key.to_string(), "0", &format!("{at:x>length$}")]);
+fn collections_near_the_limit_of_a_page_are_no_larger_after_a_load() {
+    let mut faults = Vec::new();
+    for (line, usual, counts, longest) in [
+        ("zadd K 0 E", 100, 60..120, 4000),
+        ("sadd K E", 100, 18..42, 4000),
+        ("sadd K E", 9, 380..440, 4000),
+        ("lpush K E", 100, 18..42, 4000),
+        ("lpush K E", 9, 380..440, 4000),
+        ("hset K N E", 100, 18..42, 4000),
+        ("hsetex K ex 100 fields 1 N E", 200, 8..24, 4000),
+        ("hsetex K ex 100 fields 1 E N", 70, 20..31, 255),
+    ] {
+        for last in [longest / 20, longest / 4, longest] {
+            let mut store = crate::support::Store::default();
+            for key in 0..60 {
+                let count = counts.start + key % counts.len();
+                for (at, length) in std::iter::repeat_n(usual, count).chain([last]).enumerate() {
+                    let line = (line.replace('K', &key.to_string()))
+                        .replace('N', &at.to_string())
+                        .replace('E', &format!("{:x>length$}", key * 1000 + at));
+                    store.run(&line.split(' ').collect::<Vec<_>>());
+                }
             }
+            let mut twins = Twins::new(0, level::LATEST);
+            (twins.live, twins.restored) = (store.kv.clone(), store.kv);
+            let fault = twins.restore().err();
+            faults.extend(fault.map(|why| format!("{line}, {usual} and {last}: {why}")));
         }
-        (twins.live, twins.restored) = (store.kv.clone(), store.kv);
-        twins.restore().unwrap();
     }
+    assert!(faults.is_empty(), "{faults:#?}");
 }

@@ -1,6 +1,6 @@
 //! The deadlines of a hash's fields: a few in the front of its page, or two trees.
 
-use super::form::{Form, FormRef, Rows};
+use super::form::{Form, FormRef, Rows, Source};
 use crate::data::allocated::{Allocated, rounded};
 use crate::data::clocks::{Clocks, clock_of};
 use crate::data::defrag::{Pass, Relocate};
@@ -92,6 +92,7 @@ impl<'a> DeadlinesRef<'a> {
 /// As [`Deadlines::replace`] for a page's deadlines. It stops at a field for which there is no room, and returns that.
 pub(super) fn replace_in_page<'a>(
     page: &mut Form<ByName>,
+    source: Source,
     fields: impl Iterator<Item = &'a [u8]>,
     expires: u64,
     mut changed: impl FnMut(&[u8], u64),
@@ -102,7 +103,7 @@ pub(super) fn replace_in_page<'a>(
         let row = (expires, Element::Text(field));
         match place {
             _ if old == expires => continue,
-            Err(_) if page.is_full(IN_PAGE, field.len()) => return Some(field),
+            Err(_) if page.is_full(IN_PAGE, field.len(), source) => return Some(field),
             Err(place) => page.insert(&place, row),
             Ok(place) if expires == 0 => page.remove(&place),
             Ok(place) => page.replace(&place, row),

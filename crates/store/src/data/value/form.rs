@@ -19,7 +19,19 @@ use crate::data::tree::{
 pub(super) const PAGE: (usize, usize) = (512, 4000);
 
 /// The longest element in a page. Beside a longer one, the nodes of trees are a small part of the memory.
-pub(super) const IN_PAGE: usize = 4000;
+const IN_PAGE: usize = 4000;
+
+/// More than a row adds to a page besides its last string: a field's name, and the offsets of rows that had one length.
+const BESIDE_STRING: usize = IN_ROW + 2 * PAGE.0 + 32;
+
+/// Where a new element comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source {
+    Command,
+    /// A saved page may have passed its limit by the element that came last, which a load adds at another turn. It has to
+    /// stay a page, since trees take up to twice the memory.
+    Snapshot,
+}
 
 /// A tree with at most so many rows, and bytes in a snapshot, can become a page again. Every tiny hash is within these.
 const SHRUNK: (usize, u64) = (64, 2560);
@@ -329,14 +341,23 @@ impl<T: Row, X: Clone + Default> Form<T, X> {
 
     /// Whether it is a page that has reached these limits, or can't take an element of this length.
     #[inline]
-    pub(super) fn is_full(&self, (rows, bytes): (usize, usize), longest: usize) -> bool {
-        matches!(self, Form::Small(block) if block.page().len() >= rows || block.page().used() >= bytes || longest > IN_PAGE)
+    pub(super) fn is_full(
+        &self,
+        (rows, bytes): (usize, usize),
+        length: usize,
+        source: Source,
+    ) -> bool {
+        let bytes = match source {
+            Source::Command => bytes,
+            Source::Snapshot => (bytes + IN_PAGE + BESIDE_STRING).saturating_sub(length),
+        };
+        matches!(self, Form::Small(block) if block.page().len() >= rows || block.page().used() >= bytes || length > IN_PAGE)
     }
 
     /// Prepares for an element of this length. Earlier places become invalid.
     #[inline]
-    pub(super) fn make_room(&mut self, longest: usize) {
-        if self.is_full(PAGE, longest) {
+    pub(super) fn make_room(&mut self, length: usize, source: Source) {
+        if self.is_full(PAGE, length, source) {
             self.large();
         }
     }

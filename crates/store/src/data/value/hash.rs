@@ -1,7 +1,7 @@
 //! A map from fields to values, both byte strings.
 
 use super::deadlines::{Deadlines, DeadlinesRef, replace_in_page};
-use super::form::{Flags, Form, FormRef, PAGE, Rows, is_tiny};
+use super::form::{Flags, Form, FormRef, PAGE, Rows, Source, is_tiny};
 use super::{Bytes, LENGTH, by_name, hash_pair};
 use crate::data::clocks::Clocks;
 use crate::data::element::{Element, IN_ROW, Spills, Writer};
@@ -163,10 +163,20 @@ impl Hash {
 
     /// The same for a command of a group at this level.
     pub(crate) fn set_at_level(&mut self, level: u32, field: &[u8], value: &[u8]) -> Earlier {
+        self.set_from(Source::Command, level, field, value)
+    }
+
+    pub(crate) fn set_from(
+        &mut self,
+        source: Source,
+        level: u32,
+        field: &[u8],
+        value: &[u8],
+    ) -> Earlier {
         let key = by_name(field);
         let place = self.find_in_tiny(level, key, value).unwrap_or_else(|| {
             self.outgrow();
-            if self.0.is_full(PAGE, value.len()) || field.len() > IN_ROW {
+            if self.0.is_full(PAGE, value.len(), source) || field.len() > IN_ROW {
                 self.leave_page();
             }
             self.0.view().find(key)
@@ -283,6 +293,15 @@ impl Hash {
     /// The same for several fields, one at least.
     pub(crate) fn set_deadlines<'a>(
         &mut self,
+        fields: impl ExactSizeIterator<Item = &'a [u8]>,
+        expires: u64,
+    ) {
+        self.set_deadlines_from(Source::Command, fields, expires);
+    }
+
+    pub(crate) fn set_deadlines_from<'a>(
+        &mut self,
+        source: Source,
         mut fields: impl ExactSizeIterator<Item = &'a [u8]>,
         expires: u64,
     ) {
@@ -299,7 +318,7 @@ impl Hash {
         if let Form::Small(_) = self.0 {
             let annex = self.0.view().annex().map(FormRef::Small);
             let mut page = annex.map_or_else(Form::default, FormRef::owned);
-            left_over = replace_in_page(&mut page, &mut fields, expires, &mut changed);
+            left_over = replace_in_page(&mut page, source, &mut fields, expires, &mut changed);
             let has_rows = page.view().rows().len() > 0;
             self.0.set_annex(page.view().small().filter(|_| has_rows));
             if left_over.is_some() {

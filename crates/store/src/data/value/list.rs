@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use super::form::{Form, FormRef, Rows};
+use super::form::{Form, FormRef, Rows, Source};
 use super::{Bytes, LENGTH, hash_of};
 use crate::data::element::{Element, IN_ROW, Sought, Writer, long_cell};
 use crate::data::tree::{Raw, Row, inverse, power};
@@ -138,6 +138,10 @@ impl List {
     }
 
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
+        self.push_from(Source::Command, end, element);
+    }
+
+    pub(crate) fn push_from(&mut self, source: Source, end: End, element: &[u8]) {
         let (hash, len) = (hash_of(element), self.len());
         let (at, digest) = match end {
             End::Left => (0, self.digest().wrapping_mul(BASE).wrapping_add(hash)),
@@ -146,7 +150,7 @@ impl List {
                 (len, self.digest().wrapping_add(term))
             }
         };
-        self.put_in(at, element, hash);
+        self.put_in(source, at, element, hash);
         self.0.set_digest(digest);
     }
 
@@ -187,14 +191,16 @@ impl List {
     /// Replaces the element at a position that there is.
     pub(crate) fn set(&mut self, at: usize, element: &[u8]) {
         let (old, new) = (self.take_out(at), hash_of(element));
-        self.put_in(at, element, new);
+        self.put_in(Source::Command, at, element, new);
         let term = |hash: u64| hash.wrapping_mul(power(BASE, at));
         self.0.replace_term(term(old), term(new));
     }
 
     /// Inserts an element at a position. This adds up the list from there to its nearer end.
     pub(crate) fn insert(&mut self, at: usize, element: &[u8]) {
-        self.rework(at..at, |list| list.put_in(at, element, hash_of(element)));
+        self.rework(at..at, |list| {
+            list.put_in(Source::Command, at, element, hash_of(element))
+        });
     }
 
     /// Removes the elements at these positions, which ascend. This adds up the list from the nearer
@@ -208,8 +214,8 @@ impl List {
     }
 
     /// Inserts an element with this hash, and leaves the digest to the caller.
-    fn put_in(&mut self, at: usize, element: &[u8], hash: u64) {
-        self.0.make_room(element.len());
+    fn put_in(&mut self, source: Source, at: usize, element: &[u8], hash: u64) {
+        self.0.make_room(element.len(), source);
         let (place, element) = (self.0.view().place(at, 0), Element::compact(element));
         match self.0 {
             Form::Small(_) => self.0.insert(&place, element),

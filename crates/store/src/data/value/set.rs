@@ -1,6 +1,6 @@
 //! A set of byte strings.
 
-use super::form::{Flags, Form, FormRef, Rows, is_tiny};
+use super::form::{Flags, Form, FormRef, Rows, Source, is_tiny};
 use super::{Bytes, LENGTH, by_name};
 use crate::data::element::{Element, Writer};
 use crate::data::tree::{Raw, Row, SortKey, Tags};
@@ -70,7 +70,11 @@ impl Set {
 
     /// Adds a member; false if it is there already.
     pub(crate) fn add(&mut self, member: &[u8]) -> bool {
-        self.0.make_room(member.len());
+        self.add_from(Source::Command, member)
+    }
+
+    pub(crate) fn add_from(&mut self, source: Source, member: &[u8]) -> bool {
+        self.0.make_room(member.len(), source);
         let key = by_name(member);
         let Err(place) = self.0.view().find(key) else {
             return false;

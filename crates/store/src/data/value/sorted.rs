@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use super::form::{Flags, Form, FormRef, IN_PAGE, Iter, Rows, is_tiny};
+use super::form::{Flags, Form, FormRef, Iter, Rows, Source, is_tiny};
 use super::{Bytes, LENGTH, by_name, hash_of, hash_pair};
 use crate::data::element::{Element, Writer, take_number};
 use crate::data::tree::{Purpose, Raw, Row, SortKey, Tags, Together, Tree, Written};
@@ -329,21 +329,17 @@ impl Sorted {
 
     /// Sets a member's score; returns its old one, if it was there.
     pub(crate) fn set(&mut self, member: &[u8], score: Score) -> Option<Score> {
-        self.set_within(PAGE, member, score)
+        self.set_from(Source::Command, member, score)
     }
 
-    /// The same for a member of a snapshot. A saved page may have passed its limit by its last member, which a
-    /// load adds at another turn. It has to stay a page, since trees take twice the memory.
-    pub(crate) fn load(&mut self, member: &[u8], score: Score) -> Option<Score> {
-        /// More than a row takes besides its member.
-        const ROW: usize = 32;
-        let bytes = (PAGE.1 + IN_PAGE + ROW).saturating_sub(member.len());
-        self.set_within((PAGE.0, bytes), member, score)
-    }
-
-    fn set_within(&mut self, page: (usize, usize), member: &[u8], score: Score) -> Option<Score> {
+    pub(crate) fn set_from(
+        &mut self,
+        source: Source,
+        member: &[u8],
+        score: Score,
+    ) -> Option<Score> {
         let key = by_name(member);
-        if self.0.is_full(page, member.len()) && self.0.view().locate(key).is_none() {
+        if self.0.is_full(PAGE, member.len(), source) && self.0.view().locate(key).is_none() {
             self.0.sort();
             let large = self.0.large();
             large

@@ -2,8 +2,9 @@
 
 use super::{DEADLINE, MARK, name, number};
 use crate::data::value::{
-    Chunked, End, Hash, LENGTH, List, Part, Score, Set, Sorted, Stream, Value,
+    Chunked, Earlier, End, Hash, LENGTH, List, Part, Score, Set, Sorted, Source, Stream, Value,
 };
+use crate::level;
 
 const CUT_OFF: &str = "an element is cut off";
 
@@ -75,10 +76,12 @@ impl<'a> Item<'a> {
                 return chunked.push(chunk).ok_or("a chunk doesn't fit its string");
             }
             (Value::List(list), Item::Element(element)) => {
-                list.push(End::Right, element);
+                list.push_from(Source::Snapshot, End::Right, element);
                 true
             }
-            (Value::Hash(hash), Item::Field(field, value)) => hash.set(field, value),
+            (Value::Hash(hash), Item::Field(field, value)) => {
+                hash.set_from(Source::Snapshot, level::BATCHES, field, value) == Earlier::Missing
+            }
             (Value::Hash(hash), Item::Deadline(expires, field)) => {
                 if expires == 0
                     || hash.view().value(field).is_none()
@@ -86,12 +89,12 @@ impl<'a> Item<'a> {
                 {
                     return Err("a deadline doesn't fit its hash");
                 }
-                hash.set_deadline(field, expires);
+                hash.set_deadlines_from(Source::Snapshot, [field].into_iter(), expires);
                 true
             }
-            (Value::Set(set), Item::Member(member)) => set.add(member),
+            (Value::Set(set), Item::Member(member)) => set.add_from(Source::Snapshot, member),
             (Value::Sorted(sorted), Item::Scored(member, score)) => {
-                sorted.load(member, score).is_none()
+                sorted.set_from(Source::Snapshot, member, score).is_none()
             }
             (
                 Value::Stream(stream),
