@@ -143,6 +143,10 @@ tests:
         values: 100x10
       - series: electrode_filesystem_size_bytes{instance="r1"}
         values: 100x10
+      - series: electrode_store_surplus_bytes{instance="r0"}
+        values: 50x10
+      - series: electrode_store_surplus_bytes{instance="r1"}
+        values: 50x2 0x7
       - series: electrode_store_disk_full{instance="r0"}
         values: 1x10
       - series: electrode_store_disk_full{instance="r1"}
@@ -171,6 +175,15 @@ tests:
             exp_annotations:
               summary: "r0: the store is above 80 % of its quota or memory limit. At either it refuses writes."
               what_to_do: "Delete keys, or use `electrode config set` to raise maxmemory or memory-limit, or choose a maxmemory-policy."
+      - eval_time: 9m
+        alertname: ElectrodeMemorySurplus
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: r0
+            exp_annotations:
+              summary: "r0 takes far more memory for the same data than the other voters. While a quorum needs it, a full store may refuse writes."
+              what_to_do: "Restart this replica while the other voters are up."
       - eval_time: 9m
         alertname: ElectrodeMemoryNearlyFull
         exp_alerts:

@@ -163,6 +163,15 @@ groups:
           summary: "{{ $labels.instance }} uses over 80 % of the memory of its machine or container."
           what_to_do: "Add memory, or lower maxmemory. All replicas hold the same data, so they may run out together."
 
+      - alert: ElectrodeMemorySurplus
+        expr: electrode_store_surplus_bytes > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} takes far more memory for the same data than the other voters. While a quorum needs it, a full store may refuse writes."
+          what_to_do: "Restart this replica while the other voters are up."
+
       - alert: ElectrodeDiskNearlyFull
         expr: |
           electrode_filesystem_free_bytes < 0.1 * electrode_filesystem_size_bytes

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use electrode_store::batch::{self, Header, Marks, ReadIndex, Unit};
 use electrode_store::stopwatch::Stopwatch;
-use electrode_store::{Defragmentation, Kv, cluster, level, slot};
+use electrode_store::{Defragmentation, Kv, Reload, cluster, level, slot};
 use electrode_vr::rules::{Rule, kept};
 use electrode_vr::{
     Context, CoreMachine, Credit, OpClass, Payload, RestoreError, SplitMix64, StateMachine, Step,
@@ -38,6 +38,8 @@ pub struct Machine(Rc<Shared>);
 struct Shared {
     store: RefCell<Kv>,
     defragmentation: RefCell<Defragmentation>,
+    /// It precedes the rest of the pass.
+    reload: RefCell<Option<Reload>>,
     workers: Workers,
     time_slice: TimeSlice,
     thread_clock: Cell<Option<ThreadClock>>,
@@ -135,7 +137,8 @@ impl Machine {
         self.0.is_defragmenting.set(true);
         if self.time_slice().is_stalled() && !self.store().has_clones() {
             self.release_free_pages();
-            while !self.defragment(usize::MAX) {}
+            // A step of a reload holds both forms of its values.
+            while !self.defragment(1 << 20) {}
             self.release_free_pages();
             self.note_end_of_pass();
         }
@@ -262,8 +265,19 @@ impl Machine {
         self.0.store.borrow_mut()
     }
 
+    /// Starts a pass of defragmentation that begins with [`Kv::reload`].
+    pub fn begin_reload(&self) {
+        self.0.reload.borrow_mut().get_or_insert_default();
+        self.0.is_defragmenting.set(true);
+    }
+
     /// As [`Kv::defragment`].
     pub fn defragment(&self, bytes: usize) -> bool {
+        let reload = &mut self.0.reload.borrow_mut();
+        if reload.is_some() {
+            reload.take_if(|reload| self.store_mut().reload(reload, bytes));
+            return false;
+        }
         let pass = &mut self.0.defragmentation.borrow_mut();
         let is_over = self.store_mut().defragment(pass, bytes);
         self.0.is_defragmenting.set(!is_over);

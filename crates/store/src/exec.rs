@@ -9,6 +9,7 @@ pub(crate) mod machine;
 pub(crate) mod measurement;
 pub(crate) mod migrated;
 pub(crate) mod quota;
+pub(crate) mod reload;
 pub(crate) mod shared_string;
 pub(crate) mod snapshot;
 pub(crate) mod spool;

@@ -41,6 +41,7 @@ pub use exec::eviction::Policy;
 pub use exec::listing::{Write, op_before};
 pub use exec::machine::Kv;
 pub use exec::measurement::{Measurement, Voter};
+pub use exec::reload::Reload;
 pub use exec::shared_string::SharedString;
 pub use exec::spool::Spool;
 pub use null::Null;

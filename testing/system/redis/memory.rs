@@ -228,6 +228,44 @@ fn the_limit_follows_real_memory_through_a_failover_a_restart_and_a_recovery() {
 }
 
 #[test]
+fn a_replica_that_is_far_above_the_others_reloads_its_collections() {
+    const KEYS: u64 = 1000;
+    if setup::skips(
+        &[Part::SmallLimit, Part::Shards, Part::Ballast],
+        "it compares the memory of one group's replicas",
+    ) {
+        return;
+    }
+    let mut group = Group::start_with(&["--durability=disk", "--memory-limit-mib=256"]);
+    let primary = group.primary();
+    let client = redis::Client::open(group.addresses.url(primary)).unwrap();
+    let connection = &mut client.get_connection().unwrap();
+    let members: Vec<_> = (0..130).map(|it| (it, format!("{it:x>60}"))).collect();
+    for key in 0..KEYS {
+        let mut trimmed = redis::pipe();
+        trimmed
+            .zadd_multiple(key, &members)
+            .zremrangebyrank(key, 0, 9);
+        trimmed.exec(connection).unwrap();
+    }
+    let before = group.metric(primary, "store_allocated_bytes").unwrap();
+    // The backups fetch a snapshot, whose sets load as pages.
+    for backup in (0..3).filter(|it| *it != primary) {
+        group.kill(backup);
+        std::fs::remove_dir_all(group.state_dir(backup)).unwrap();
+        group.spawn(backup);
+        group.wait_equal();
+    }
+    group.poll("a reload", || {
+        let metric = |name| group.metric(primary, name);
+        let memory = metric("store_allocated_bytes")?.max(metric("store_footprint_bytes")?);
+        (memory < before / 3 * 2 && metric("store_surplus_bytes")? == 0).then_some(())
+    });
+    assert_eq!(command(&["DBSIZE"]).query(connection), Ok(KEYS));
+    group.wait_equal();
+}
+
+#[test]
 fn a_limit_that_a_cgroup_cannot_hold_is_reported_by_the_replica_and_by_doctor() {
     const WARNING: &str = "no reserve";
     if setup::skips(&[Part::SmallLimit, Part::Shards], "it sets its own limit")

@@ -341,7 +341,8 @@ impl LocalClient for Port {
         super::allocator::release_pages(replica.clock);
         self.pools.poll(&mut self.server, (replica.clock)());
         let interest = self.server.poll(&mut replica, &mut self.sockets);
-        self.defragmenter.poll(&self.machine, replica.clock);
+        self.defragmenter
+            .poll(&self.machine, replica.envelope.sender, replica.clock);
         #[cfg(feature = "mimalloc")]
         {
             super::allocator::keep_free_memory(self.defragmenter.keeps_free_memory());

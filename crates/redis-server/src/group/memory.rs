@@ -22,18 +22,20 @@ impl MemoryReports {
     /// The report that this replica owes. One that is far behind would report data that may be gone.
     pub(super) fn due(service: &Service, replica: &Local<'_>) -> Option<Measurement> {
         let index = replica.envelope.sender;
-        let voters = || Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8)).voting();
+        let members = || Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8));
         let store = service.machine.store();
         let voter = if replica.leads {
             Voter::Primary {
-                backups: !replica.unresponsive & !(1 << index) & voters(),
+                index,
+                quorum: members().quorum() as u8,
+                backups: !replica.unresponsive & !(1 << index) & members().voting(),
             }
         } else {
             Voter::Backup(index)
         };
         store.measurement(voter).filter(|_| {
             let is_current = replica.health.has_quorum() && !replica.health.lags();
-            let may_report = replica.view.is_some() && voters() >> index & 1 == 1;
+            let may_report = replica.view.is_some() && members().voting() >> index & 1 == 1;
             replica.epoch.level() >= level::PREVIOUS && may_report && is_current
         })
     }

@@ -36,8 +36,13 @@ impl Service {
             ),
             (
                 "store_footprint_bytes",
-                "Memory of the keys and values at the largest voter, as the memory limit counts it. Without a limit it is an estimate.",
+                "Memory of the keys and values as the memory limit counts it. Without a limit it is an estimate.",
                 store.footprint(),
+            ),
+            (
+                "store_surplus_bytes",
+                "Memory of the keys and values that this replica has beyond every other voter; 0 unless it is far above them.",
+                store.surplus_of(self.topology.own),
             ),
             (
                 "store_footprint_limit_bytes",

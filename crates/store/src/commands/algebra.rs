@@ -5,7 +5,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
 use crate::data::element::Element;
-use crate::data::footprint::OF_SET;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Kind, Set, SetRef, by_name, hash_of};
 use crate::level;
@@ -153,7 +153,7 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.check_replacing(
         space,
         call.words[1],
-        space.estimate().of_elements(OF_SET, lengths),
+        space.estimate().of_elements(Collection::Set, lengths),
     )?;
     for name in found {
         set.add(&name);

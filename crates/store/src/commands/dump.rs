@@ -4,7 +4,7 @@ use super::hashes::unexpired;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::clocks::Clocks;
-use crate::data::footprint::OF_LIST;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Value, ValueRef};
 use crate::level;
@@ -105,7 +105,7 @@ fn decode(space: &Keyspace, call: &mut Call<'_>, known: Option<Value>) -> Done<O
     let read = payload.read(&mut |item| {
         added += space
             .estimate()
-            .of_elements(OF_LIST, [item.bytes()].into_iter());
+            .of_elements(Collection::List, [item.bytes()].into_iter());
         if added > headroom {
             return Err(Problem::Stopped);
         }

@@ -3,7 +3,6 @@
 use super::glob;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
-use crate::data::footprint::footprints;
 use crate::data::keyspace::{Entry, INTERNAL, Keyspace};
 use crate::level;
 
@@ -168,7 +167,7 @@ fn copy(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         return call.flag(false);
     }
     // The copy shares its memory only until a restart.
-    call.check_headroom(space, footprints(&entry.view())[space.estimate() as usize])?;
+    call.check_headroom(space, space.estimate().of_copy(&entry.view()))?;
     call.spend_string(entry.value.view())?;
     space.within(db, |space| {
         space.quietly(|space| space.put(to, entry.value, entry.expires));

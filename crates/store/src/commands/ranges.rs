@@ -7,7 +7,7 @@ use super::numbers::span;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::has_option;
-use crate::data::footprint::OF_SORTED;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Rank, Score, Sorted, SortedRef};
 use crate::level;
@@ -329,7 +329,7 @@ fn zrangestore(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         call.check_replacing(
             space,
             call.words[1],
-            space.estimate().of_elements(OF_SORTED, lengths),
+            space.estimate().of_elements(Collection::Sorted, lengths),
         )?;
         part = Sorted::of(members(sorted, &ranks), ranks.len());
     }

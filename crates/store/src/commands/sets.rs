@@ -4,7 +4,7 @@ use super::numbers::integer;
 use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::data::element::Element;
-use crate::data::footprint::OF_SET;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Bytes, Set, SetRef, ValueRef};
 use crate::level;
@@ -106,7 +106,7 @@ fn smove(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
                 space,
                 space
                     .estimate()
-                    .of_elements(OF_SET, [target.len()].into_iter()),
+                    .of_elements(Collection::Set, [target.len()].into_iter()),
             )?;
         }
         space.events.begin_command("srem");

@@ -9,7 +9,7 @@ use crate::answer::Answer;
 use crate::batch::MAX_BYTES;
 use crate::command::{Categories, Command, Flags};
 use crate::data::element::Element;
-use crate::data::footprint::OF_LIST;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{End, Joined, List, ValueRef};
 use crate::level;
@@ -349,7 +349,11 @@ fn sort(space: &mut Keyspace, call: &mut Call<'_>) -> Done {
         }
     }
     let lengths = found.clone().map(|it| it.unwrap_or_default().len());
-    call.check_replacing(space, key, space.estimate().of_elements(OF_LIST, lengths))?;
+    call.check_replacing(
+        space,
+        key,
+        space.estimate().of_elements(Collection::List, lengths),
+    )?;
     let mut list = List::default();
     found.for_each(|element| list.push(End::Right, &element.unwrap_or_default()));
     call.count(count)?;

@@ -11,7 +11,7 @@ use super::{Call, Done, Failure, family};
 use crate::answer::Answer;
 use crate::command::counted_keys;
 use crate::data::element::Element;
-use crate::data::footprint::OF_SORTED;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::tree::SortKey;
 use crate::data::value::{Rank, Score, SetRef, Sorted, SortedRef, ValueRef, by_name};
@@ -303,7 +303,7 @@ fn store(space: &mut Keyspace, call: &mut Call<'_>, how: Combination) -> Done {
     call.check_replacing(
         space,
         call.words[1],
-        space.estimate().of_elements(OF_SORTED, lengths),
+        space.estimate().of_elements(Collection::Sorted, lengths),
     )?;
     let sorted = Sorted::of(found.iter().copied(), found.len());
     let count = sorted.len();

@@ -14,6 +14,7 @@ mod key;
 mod leaves;
 mod marker_tree;
 mod markers;
+mod memory;
 mod names;
 mod savepoint;
 mod slots;
@@ -26,7 +27,6 @@ use electrode_vr::Context;
 use super::allocated::Allocated;
 use super::clocks::Clocks;
 use super::defrag::{Pass, Relocate};
-use super::footprint::Estimate;
 use super::history::Recent;
 use super::measured::Measured;
 use super::tree::{Row as _, SortKey, TOGETHER, Together, Tree, TreePath};
@@ -37,7 +37,7 @@ use crate::commands::Failure;
 use crate::watch::Events;
 
 pub(crate) use database::Database;
-use database::forget;
+use database::{Terms, forget};
 use databases::Databases;
 pub(crate) use entry::{BulkAfter, Entry, EntryRow, OwnedEntry};
 use expiry::Added;
@@ -67,8 +67,9 @@ pub(crate) struct Keyspace {
     pub(crate) bulk: BulkAfter,
     added: Added,
     pub(crate) level: OpLevel,
-    /// Whether an op of level 5 has changed the footprint to [`Estimate::Packed`], for good.
+    /// Whether an op of level 5, and one of level 7, has changed the [estimate](Keyspace::estimate) for good.
     pub(crate) counts_packed: bool,
+    pub(crate) has_one_estimate: bool,
     /// The measurements in the internal database, which correct the estimate from level 6 on.
     pub(crate) measured: Option<Measured>,
     /// The most by which the estimate has been below that of the primary's last measurement, at the end of an op. `None`
@@ -185,6 +186,9 @@ impl Keyspace {
         self.counts_packed |= context.level >= crate::level::FINGERPRINTS;
         self.added = Added::default();
         self.read_only.applies = self.read_only.is_set && context.level >= crate::level::MEASURED;
+        if !self.has_one_estimate && context.level >= crate::level::SAFE_DEFAULTS {
+            self.begin_one_estimate();
+        }
         self.level = OpLevel(context.level);
         if context.restore_floor != 0 && self.table().is_some() {
             self.check_restored(context.restore_floor);
@@ -252,13 +256,11 @@ impl Keyspace {
         public.map(|(_, database)| database.entries().bytes()).sum()
     }
 
-    /// How the memory limit counts.
-    #[inline]
-    pub(crate) fn estimate(&self) -> Estimate {
-        match (self.counts_packed, self.level.0 >= crate::level::CHAINS) {
-            (true, _) => Estimate::Packed,
-            (false, true) => Estimate::WithGroups,
-            (false, false) => Estimate::First,
+    #[inline(always)]
+    fn terms(&self) -> Terms {
+        Terms {
+            bulk: self.bulk,
+            has_earlier: !self.has_one_estimate,
         }
     }
 
@@ -269,48 +271,6 @@ impl Keyspace {
     /// It counts as a clone for as long as this exists.
     pub(crate) fn clone_token(&self) -> triomphe::Arc<()> {
         self.clones.clone()
-    }
-
-    /// The bytes that count for the memory limit.
-    pub(crate) fn footprint(&self) -> u64 {
-        let estimate = self.estimated();
-        (self.measured.as_ref()).map_or(estimate, |measured| measured.corrected(estimate))
-    }
-
-    /// The most that they may be until the next measurement. The ceiling applies to this.
-    pub(crate) fn footprint_at_most(&self) -> u64 {
-        let (estimate, fallen) = (self.estimated(), self.deepest_fall());
-        (self.measured.as_ref()).map_or(estimate, |measured| measured.at_most(estimate, fallen))
-    }
-
-    #[inline]
-    pub(crate) fn deepest_fall(&self) -> u64 {
-        self.fallen.unwrap_or(0).max(self.fallen_in_op)
-    }
-
-    #[inline]
-    fn present_fall(&self) -> Option<u64> {
-        Some(self.measured.as_ref()?.fall_to(|| self.estimated()))
-    }
-
-    /// A command has ended, and may have removed data.
-    #[inline]
-    pub(crate) fn note_fall(&mut self) {
-        self.fallen_in_op = self.fallen_in_op.max(self.present_fall().unwrap_or(0));
-    }
-
-    /// The same for an op.
-    pub(crate) fn keep_fall(&mut self) {
-        self.fallen = self.fallen.max(self.present_fall());
-        self.fallen_in_op = 0;
-    }
-
-    /// The footprint from the content alone.
-    pub(crate) fn estimated(&self) -> u64 {
-        let public = self.databases().filter(|(db, _)| *db != INTERNAL);
-        public
-            .map(|(_, database)| database.footprint(self.estimate()))
-            .sum()
     }
 
     /// The last op's time, in milliseconds since 1970.
@@ -502,7 +462,7 @@ impl Keyspace {
     fn assign_at(&mut self, place: &TreePath, key: &[u8], bytes: &[u8], expires: u64) {
         self.changes += 1;
         let (db, version) = (self.selected(), self.changes);
-        let ended = self.databases.update(db, place, self.bulk, |entry| {
+        let ended = self.databases.update(db, place, self.terms(), |entry| {
             let ended = events_of_expiry(
                 &Entry::new(key, entry.value.view(), entry.expires, entry.version),
                 self.clocks,
@@ -541,7 +501,7 @@ impl Keyspace {
         let place = self.current().place(key).expect("the key exists");
         self.changes += 1;
         let (db, version) = (self.selected(), self.changes);
-        self.databases.update(db, &place, self.bulk, |entry| {
+        self.databases.update(db, &place, self.terms(), |entry| {
             let Value::Chunked(chunked) = &mut entry.value else {
                 unreachable!("the form was checked");
             };
@@ -563,7 +523,7 @@ impl Keyspace {
         let (db, version, mut replaced) = (self.selected(), self.changes, None);
         self.recent.changed(db, version, key, value);
         let entry = Entry::new(key, value, expires, version);
-        self.databases.put(db, place, self.bulk, entry, |old| {
+        self.databases.put(db, place, self.terms(), entry, |old| {
             replaced = Some(events_of_expiry(old, self.clocks))
         });
         self.report_put(key, expires, replaced);
@@ -591,7 +551,7 @@ impl Keyspace {
             self.databases.markers_mut(db).begin_loading();
         }
         if place.is_err() {
-            self.databases.put(db, &place, self.bulk, entry, |_| {});
+            self.databases.put(db, &place, self.terms(), entry, |_| {});
         }
         place.is_err()
     }
@@ -660,7 +620,7 @@ impl Keyspace {
         let is_hidden = self.is_hidden(db, key);
         let counts_edits = self.level.0 >= crate::level::SAFE_DEFAULTS;
         let (result, has_changed, is_empty) =
-            self.databases.update(db, &place, self.bulk, |entry| {
+            self.databases.update(db, &place, self.terms(), |entry| {
                 let value = T::of_mut(&mut entry.value).expect("the type was checked");
                 let (result, is_edited) = change(value);
                 let value = entry.value.view();
@@ -700,7 +660,7 @@ impl Keyspace {
         };
         self.changes += 1;
         self.databases
-            .update(self.selected(), &place, self.bulk, |entry| {
+            .update(self.selected(), &place, self.terms(), |entry| {
                 T::of_mut(&mut entry.value).map(change);
             });
     }
@@ -723,7 +683,7 @@ impl Keyspace {
         self.changes += 1;
         self.added.keys += usize::from(expires != 0);
         let (db, version) = (self.selected(), self.changes);
-        self.databases.update(db, &place, self.bulk, |entry| {
+        self.databases.update(db, &place, self.terms(), |entry| {
             entry.expires = expires;
             entry.version = version;
         });
@@ -778,7 +738,7 @@ impl Keyspace {
     fn remove_at(&mut self, place: &TreePath, key: &[u8], event: &'static str) {
         self.changes += 1;
         let db = self.selected();
-        self.databases.remove(db, place, self.bulk, key);
+        self.databases.remove(db, place, self.terms(), key);
         self.notify(Some(event), key);
         if !self.is_hidden(db, key) {
             self.recent.removed(db, self.changes, key);

@@ -263,6 +263,17 @@ impl<'a> ValueRef<'a> {
         }
     }
 
+    /// Whether it is a list, hash, set or sorted set in its large form.
+    pub(crate) fn is_tree(self) -> bool {
+        match self {
+            ValueRef::List(list) => list.0.small().is_none(),
+            ValueRef::Hash(hash) => hash.0.small().is_none(),
+            ValueRef::Set(set) => set.0.small().is_none(),
+            ValueRef::Sorted(sorted) => sorted.0.small().is_none(),
+            ValueRef::String(..) | ValueRef::Chunked(_) | ValueRef::Stream(_) => false,
+        }
+    }
+
     /// A number for its type and all its bytes, if its key's row has room for them.
     #[inline(always)]
     pub(super) fn packed(self) -> Option<(u8, &'a [u8])> {

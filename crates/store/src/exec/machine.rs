@@ -196,7 +196,7 @@ impl StateMachine for Kv {
         let mut snapshot = self.make_way_for(snapshot);
         snapshot.space.end_loading();
         (snapshot.space.load_cluster()).map_err(|problem| RestoreError(problem.into()))?;
-        (snapshot.load_measured()).map_err(|problem| RestoreError(problem.into()))?;
+        (snapshot.space.load_measured()).map_err(|problem| RestoreError(problem.into()))?;
         (snapshot.first_quota, snapshot.settings) = (self.first_quota, None);
         snapshot.follow_settings();
         snapshot.uses = std::mem::take(&mut self.uses);
@@ -306,7 +306,9 @@ impl CoreMachine for Kv {
         let puts = |quota: Quota| {
             let by_bytes =
                 quota.bytes.saturating_sub(self.used_bytes()) / (op_bytes as u64 + OVERHEAD);
-            let room = quota.footprint.saturating_sub(self.footprint());
+            let room = quota
+                .footprint
+                .saturating_sub(self.footprint() + self.space.needed_surplus());
             let by_memory = room / (2 * op_bytes as u64 + FOOTPRINT);
             let may_redirect = self.space.table().is_some_and(|it| !it.serves_all());
             let is_read_only = self.space.is_following || self.space.read_only.is_set;

@@ -134,6 +134,10 @@ impl Quota {
         {
             return true;
         }
+        let needed = space.needed_surplus();
+        if needed > 0 && space.footprint().saturating_add(needed) >= self.footprint {
+            return true;
+        }
         let [bytes, footprint] = self.excesses(space);
         if self.is_disk_full || bytes.max(footprint).is_none() {
             return self.is_disk_full;
@@ -148,7 +152,9 @@ impl Quota {
     /// How many bytes one value may gain. Eviction could give it all room.
     pub(crate) fn spare(self, space: &Keyspace) -> u64 {
         let most = self.bytes.min(self.footprint);
-        let unused = self.footprint.saturating_sub(space.footprint());
+        let unused = self
+            .footprint
+            .saturating_sub(space.footprint() + space.needed_surplus());
         if !self.policy.takes_all_keys() {
             unused.min(self.bytes.saturating_sub(space.used_bytes()))
         } else if self.keeps_keys {

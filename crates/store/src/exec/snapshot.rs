@@ -50,12 +50,13 @@ const HASH_WITH_DEADLINES: u8 = 6;
 /// The type of a string that is held in chunks.
 const CHUNKED: u8 = 7;
 
-/// The flags: the group is in a cluster, it counts the footprint of level 5, it measures its memory, and it has had
-/// downtime. A release refuses a flag that it doesn't know.
+/// The flags: the group is in a cluster, it has reached level 5, it measures its memory, it has had downtime, and it has
+/// the estimate of level 7. A release refuses a flag that it doesn't know.
 const IN_CLUSTER: u64 = 1;
 const COUNTS_PACKED: u64 = 2;
 const MEASURED: u64 = 4;
 const DOWNTIME: u64 = 8;
+const ONE_ESTIMATE: u64 = 16;
 
 /// The start of a deadline's record. No field is as long as this.
 const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
@@ -192,7 +193,8 @@ impl Kv {
         let flags = u64::from(self.space.is_by_slots()) * IN_CLUSTER
             + u64::from(self.space.counts_packed) * COUNTS_PACKED
             + u64::from(self.space.fallen.is_some()) * MEASURED
-            + u64::from(downtime != 0) * DOWNTIME;
+            + u64::from(downtime != 0) * DOWNTIME
+            + u64::from(self.space.has_one_estimate) * ONE_ESTIMATE;
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
@@ -240,11 +242,13 @@ impl Kv {
             let (bulk, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
             self.space.bulk = BulkAfter(bulk);
             let known = number(rest).filter(|(flags, _)| {
-                (1..=IN_CLUSTER | COUNTS_PACKED | MEASURED | DOWNTIME).contains(flags)
+                (1..=IN_CLUSTER | COUNTS_PACKED | MEASURED | DOWNTIME | ONE_ESTIMATE)
+                    .contains(flags)
             });
             let (flags, rest) = known.unwrap_or((0, rest));
             self.space.order_by_slots(flags & IN_CLUSTER != 0);
             self.space.counts_packed = flags & COUNTS_PACKED != 0;
+            self.space.has_one_estimate = flags & ONE_ESTIMATE != 0;
             let (fallen, rest) = match flags & MEASURED {
                 0 => (None, rest),
                 _ => number(rest)

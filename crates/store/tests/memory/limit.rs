@@ -131,7 +131,11 @@ impl Store {
         unit.write(&mut op);
         let result = self.kv.apply(&CONTEXT, &op);
         if self.in_flight.is_empty()
-            && let Some(measurement) = self.kv.measurement(Voter::Primary { backups: 0 })
+            && let Some(measurement) = self.kv.measurement(Voter::Primary {
+                index: 0,
+                quorum: 1,
+                backups: 0,
+            })
         {
             self.in_flight.resize(IN_FLIGHT, None);
             self.in_flight.push_back(Some(measurement.op(0)));

@@ -381,7 +381,11 @@ fn a_measurement_counts_from_level_6_and_data_beyond_the_limit_can_be_deleted() 
     let estimate = store.kv.footprint();
     let limit = (estimate + (16 << 20) + 1000) / 4 * 5;
     configure(&mut store, &[(settings::MEMORY_LIMIT, &limit.to_string())]);
-    let measurement = store.kv.measurement(Voter::Primary { backups: 0 });
+    let measurement = store.kv.measurement(Voter::Primary {
+        index: 0,
+        quorum: 1,
+        backups: 0,
+    });
     let op = measurement.unwrap().op(0);
 
     let context = Context::new(OpNumber(store.op), ClientId(1), UnixTime(store.time));

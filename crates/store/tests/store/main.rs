@@ -14,6 +14,7 @@ mod kv;
 mod later_servers;
 mod long_strings;
 mod nonsense;
+mod outliers;
 mod pipeline;
 mod rdb;
 mod real_redis;

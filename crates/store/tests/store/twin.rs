@@ -2,7 +2,7 @@
 //!
 //! Three stores get the same random ops. One runs on. One is saved, and restored under another quota,
 //! before many ops. One runs each op on a working copy, as the primary runs scripts, and then executes
-//! the effects. After every op their replies, step counts and digests are equal. A loaded store takes no more memory than the
+//! the effects; it also reloads its collections. After every op their replies, step counts and digests are equal. A loaded store takes no more memory than the
 //! one that was saved.
 //!
 //! `TWIN_SEED` runs one seed, and `TWIN_SECONDS` runs seeds from that one on for so long.
@@ -17,7 +17,7 @@ use electrode_store::command::Flags;
 use electrode_store::commands::find;
 use electrode_store::pipeline::{Asker, Pipeline};
 use electrode_store::watch::{Event, Wanted};
-use electrode_store::{Kv, Stage, Voter, level, settings};
+use electrode_store::{Kv, Reload, Stage, Voter, level, settings};
 use electrode_test_commands::{PAYLOAD_OF, Random, SHAPES, VALKEY_9_SHAPES, Workload};
 use electrode_vr::{
     ClientId, Context, OpNumber, Pieces as _, SplitMix64, StateMachine as _, UnixTime,
@@ -216,7 +216,12 @@ impl Twins {
     fn measure(&mut self) -> Verdict {
         let index = self.random.below(3);
         let backups = self.random.below(8) as u16;
-        let voter = [Voter::Primary { backups }, Voter::Backup(index as u8)][self.random.below(2)];
+        let primary = Voter::Primary {
+            index: index as u8,
+            quorum: 2,
+            backups: backups & !(1 << index),
+        };
+        let voter = [primary, Voter::Backup(index as u8)][self.random.below(2)];
         let store = [&self.live, &self.restored, &self.staged][index];
         if let Some(measurement) = store.measurement(voter) {
             self.apply_to_all(&[measurement.op(0)])?;
@@ -373,6 +378,10 @@ impl Twins {
         }
         if self.context.level >= level::MEASURED && self.random.below(4) == 0 {
             self.measure()?;
+        }
+        if self.random.below(8) == 0 {
+            let (mut reload, bytes) = (Reload::default(), self.random.below(20_000));
+            while !self.staged.reload(&mut reload, bytes) {}
         }
         if let Some(op) = self.live.eviction_op(self.random.0.next()) {
             self.apply_to_all(&[op])?;

@@ -43,6 +43,31 @@ const EAGER: (u32, u64) = (3, 4096);
 /// still be freeing the data.
 const RETURNING: u64 = 10_000_000_000;
 
+/// A replica reloads its collections when it has been far above the other voters for so many nanoseconds, since their reports
+/// of the same growth may be under way. It then rests for so many.
+const RELOAD: (u64, u64) = (500_000_000, 60_000_000_000);
+
+/// Decides when a replica that is far above the other voters reloads.
+#[derive(Debug, Default)]
+struct Reloads {
+    /// While it is far above them.
+    next: Option<Time>,
+    rests_until: Time,
+}
+
+impl Reloads {
+    fn is_due(&mut self, now: Time, is_outlier: bool) -> bool {
+        self.next = is_outlier.then(|| self.next.unwrap_or(now.plus(RELOAD.0)));
+        let is_due = self
+            .next
+            .is_some_and(|next| now >= next.max(self.rests_until));
+        if is_due {
+            self.rests_until = now.plus(RELOAD.1);
+        }
+        is_due
+    }
+}
+
 /// The process's resident memory and the store's allocated bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sizes {
@@ -110,6 +135,7 @@ pub struct Defragmenter {
     /// At the start of the last pass. So one that has freed much is followed by another.
     known: Sizes,
     lull: Lull,
+    reloads: Reloads,
     /// A pass drops the records of an earlier eviction policy.
     policy: Option<Policy>,
     keeps_free_memory: bool,
@@ -120,11 +146,11 @@ pub struct Defragmenter {
 }
 
 impl Defragmenter {
-    /// Does the work that is due.
-    pub fn poll(&mut self, machine: &Machine, clock: &mut dyn FnMut() -> Time) {
+    /// Does the work that is due at the replica with this index.
+    pub fn poll(&mut self, machine: &Machine, index: u8, clock: &mut dyn FnMut() -> Time) {
         let now = clock();
         if now >= self.next_check || self.next_slice.is_none() && machine.is_defragmenting() {
-            self.check(machine, now);
+            self.check(machine, index, now);
         }
         self.polls = self.polls.saturating_add(1);
         if self.next_slice.is_none_or(|next| now < next) {
@@ -154,8 +180,12 @@ impl Defragmenter {
         }
     }
 
-    fn check(&mut self, machine: &Machine, now: Time) {
+    fn check(&mut self, machine: &Machine, index: u8, now: Time) {
         let store = machine.store();
+        let is_outlier = store.surplus_of(index) > 0;
+        if self.reloads.is_due(now, is_outlier) {
+            machine.begin_reload();
+        }
         let sizes = Sizes {
             resident: resident_bytes().unwrap_or(0),
             footprint: store.allocated_bytes(),
@@ -182,6 +212,7 @@ impl Defragmenter {
             self.is_needed = has_shrunk;
         }
         self.is_needed |= has_shrunk
+            || is_outlier
             || store
                 .most_footprint()
                 .is_some_and(|most| sizes.resident > most);
@@ -260,6 +291,15 @@ mod tests {
         assert!(keeps(RETURNING, 7, false, 500, most));
         let idle = [(); 4].map(|()| keeps(PERIOD, 7, false, 500, most));
         assert_eq!(idle, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_reload_waits_for_the_other_reports_and_then_rests() {
+        let mut reloads = Reloads::default();
+        assert!(!reloads.is_due(Time(0), true) && !reloads.is_due(Time(RELOAD.0), false));
+        let checks = (10..1000).map(|check| Time(check * PERIOD));
+        let due: Vec<_> = checks.filter(|now| reloads.is_due(*now, true)).collect();
+        assert_eq!(due, [15, 615].map(|check| Time(check * PERIOD)));
     }
 
     #[test]

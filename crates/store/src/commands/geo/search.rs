@@ -11,7 +11,7 @@ use crate::commands::algebra::replace;
 use crate::commands::numbers::{float, integer};
 use crate::commands::{Call, Done, Failure};
 use crate::data::element::Element;
-use crate::data::footprint::OF_SORTED;
+use crate::data::footprint::Collection;
 use crate::data::keyspace::Keyspace;
 use crate::data::value::{Score, Sorted, SortedRef};
 
@@ -343,7 +343,11 @@ fn write(space: &mut Keyspace, call: &mut Call<'_>, form: Form) -> Done {
         return query.answer(call, &found);
     };
     let lengths = found.iter().map(|it| it.member.len());
-    call.check_replacing(space, key, space.estimate().of_elements(OF_SORTED, lengths))?;
+    call.check_replacing(
+        space,
+        key,
+        space.estimate().of_elements(Collection::Sorted, lengths),
+    )?;
     let mut stored = Sorted::default();
     for found in found {
         call.spend(2)?;

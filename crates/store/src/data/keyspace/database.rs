@@ -8,7 +8,7 @@ use crate::data::allocated::Allocated;
 use crate::data::clocks::{Clocks, LAST_DEADLINES, clock_of};
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::element::{Element, Spills};
-use crate::data::footprint::{Estimate, footprints};
+use crate::data::footprint::{self, Estimate, earlier};
 use crate::data::schedule::Schedule;
 use crate::data::tree::{
     Expiring, Purpose, Range, Row as _, Seen, SortKey, TOGETHER, Together, Tree, TreePath,
@@ -48,8 +48,18 @@ struct Summary {
     hashes_due: Schedule,
     /// The sum of the entries' digests.
     digest: u64,
-    /// The sum of their footprints, by each [`Estimate`].
-    footprints: [u64; 3],
+    /// The sum of their footprints.
+    footprint: u64,
+    /// The same by each earlier estimate, below level 7.
+    earlier: [u64; 3],
+}
+
+/// How a database adds up its entries.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    pub(super) bulk: BulkAfter,
+    /// Whether the earlier estimates are needed.
+    pub(super) has_earlier: bool,
 }
 
 /// An entry's deadline, and the first ones of its fields.
@@ -57,13 +67,16 @@ type Times = (u64, [u64; 2]);
 
 impl Summary {
     /// Adds an entry to the sums once, or with -1 takes it out. Returns its times for [`Summary::schedule`].
-    fn count(&mut self, entry: &Entry<'_>, bulk: BulkAfter, sign: i64) -> Times {
+    fn count(&mut self, entry: &Entry<'_>, terms: Terms, sign: i64) -> Times {
         let add = |sum: &mut u64, term: u64| {
             *sum = sum.wrapping_add(term.wrapping_mul(sign.cast_unsigned()))
         };
-        add(&mut self.digest, entry.digest(bulk));
-        for (sum, term) in self.footprints.iter_mut().zip(footprints(entry)) {
-            add(sum, term);
+        add(&mut self.digest, entry.digest(terms.bulk));
+        add(&mut self.footprint, footprint::of_entry(entry));
+        if terms.has_earlier {
+            for (sum, term) in self.earlier.iter_mut().zip(earlier::footprints(entry)) {
+                add(sum, term);
+            }
         }
         (entry.expires, entry.first_of_fields())
     }
@@ -147,7 +160,13 @@ impl Database {
     }
 
     pub(super) fn footprint(&self, estimate: Estimate) -> u64 {
-        self.summary.footprints[estimate as usize]
+        (estimate.0).map_or(self.summary.footprint, |it| {
+            self.summary.earlier[it as usize]
+        })
+    }
+
+    pub(super) fn drop_earlier_estimates(&mut self) {
+        self.summary.earlier = [0; 3];
     }
 
     /// Number of keys with a deadline.
@@ -260,14 +279,14 @@ impl Database {
     }
 
     /// Adds an entry at the place where its key is missing.
-    pub(super) fn insert(&mut self, place: &TreePath, bulk: BulkAfter, entry: Entry<'_>) {
+    pub(super) fn insert(&mut self, place: &TreePath, terms: Terms, entry: Entry<'_>) {
         let (key, long_key) = (entry.key.whole(), entry.spilled_key());
         let entry = Entry {
             key: Key::of(&key),
             long_key: long_key.as_ref(),
             ..entry
         };
-        let times = self.summary.count(&entry, bulk, 1);
+        let times = self.summary.count(&entry, terms, 1);
         self.summary
             .schedule(entry.name(&key), Times::default(), times);
         self.names.add(&key, place, &self.entries);
@@ -279,7 +298,7 @@ impl Database {
     pub(super) fn overwrite(
         &mut self,
         place: &TreePath,
-        bulk: BulkAfter,
+        terms: Terms,
         entry: Entry<'_>,
         inspect: impl FnOnce(&Entry<'_>),
     ) {
@@ -299,15 +318,17 @@ impl Database {
                 && spill.is_none()
             {
                 // Only the digest changes.
-                let change = entry.digest(bulk).wrapping_sub(old.digest(bulk));
+                let change = entry
+                    .digest(terms.bulk)
+                    .wrapping_sub(old.digest(terms.bulk));
                 self.summary.digest = self.summary.digest.wrapping_add(change);
                 let sizes = [old.bytes(), entry.bytes()];
                 *spill = EntryRow::write(entry, out);
                 return sizes;
             }
             let (before, after) = (
-                self.summary.count(&old, bulk, -1),
-                self.summary.count(&entry, bulk, 1),
+                self.summary.count(&old, terms, -1),
+                self.summary.count(&entry, terms, 1),
             );
             self.summary
                 .schedule(entry.name(&entry.key.whole()), before, after);
@@ -324,7 +345,7 @@ impl Database {
     pub(super) fn update(
         &mut self,
         place: &TreePath,
-        bulk: BulkAfter,
+        terms: Terms,
         change: &mut dyn FnMut(&mut OwnedEntry<()>),
     ) {
         (self.entries).update_observed(place, Some(&mut self.names), |raw, spill, out| {
@@ -332,10 +353,10 @@ impl Database {
             let key = EntryRow::short_key(raw).or(long_key.as_deref().map(Key::of));
             let key = key.expect("a row has its key, or has spilled it").whole();
             let old = EntryRow::join(&key, long_key.as_ref(), &rest);
-            let (before, old_bytes) = (self.summary.count(&old, bulk, -1), old.bytes());
+            let (before, old_bytes) = (self.summary.count(&old, terms, -1), old.bytes());
             change(&mut rest);
             let entry = EntryRow::join(&key, long_key.as_ref(), &rest);
-            let after = self.summary.count(&entry, bulk, 1);
+            let after = self.summary.count(&entry, terms, 1);
             self.summary.schedule(entry.name(&key), before, after);
             let sizes = [old_bytes, entry.bytes()];
             let value = EntryRow::write_bytes(&entry, out).then_some(rest.value);
@@ -346,8 +367,8 @@ impl Database {
     }
 
     /// Removes the entry of this key.
-    pub(super) fn remove(&mut self, place: &TreePath, bulk: BulkAfter, key: &[u8]) {
-        let times = self.summary.count(&self.entries.item(place), bulk, -1);
+    pub(super) fn remove(&mut self, place: &TreePath, terms: Terms, key: &[u8]) {
+        let times = self.summary.count(&self.entries.item(place), terms, -1);
         self.summary
             .schedule(Element::Text(key), times, Times::default());
         self.names.remove(key, place, &self.entries);

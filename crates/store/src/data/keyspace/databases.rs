@@ -3,13 +3,13 @@
 use std::sync::{Arc, LazyLock};
 
 use super::INTERNAL;
-use super::database::{Database, forget_version};
-use super::entry::{BulkAfter, Entry, OwnedEntry};
+use super::database::{Database, Terms, forget_version};
+use super::entry::{Entry, OwnedEntry};
 use super::journal::{Journal, Step};
 use super::markers::Markers;
 use crate::data::defrag::{Pass, Relocate};
 use crate::data::tree::TreePath;
-use crate::data::value::{Hash, Kind as _, ShortBytes, ValueRef};
+use crate::data::value::{Hash, Kind as _, ShortBytes, Value, ValueRef};
 
 /// After so many keys an undo log takes a snapshot instead. A collection that the log shares is copied in part
 /// at each change, and the log would keep every copy.
@@ -113,7 +113,7 @@ impl Databases {
         &mut self,
         db: u8,
         place: &Result<TreePath, TreePath>,
-        bulk: BulkAfter,
+        terms: Terms,
         entry: Entry<'_>,
         inspect: impl FnOnce(&Entry<'_>),
     ) {
@@ -130,7 +130,7 @@ impl Databases {
         match place {
             Ok(place) => {
                 self.record_at(db, place);
-                self.get_mut(db).overwrite(place, bulk, entry, inspect);
+                self.get_mut(db).overwrite(place, terms, entry, inspect);
             }
             Err(place) => {
                 if self.undo.since.is_some() {
@@ -139,7 +139,7 @@ impl Databases {
                 if self.journal.0.is_some() {
                     self.note_key(db, (*entry.key.whole()).into(), None);
                 }
-                self.get_mut(db).insert(place, bulk, entry);
+                self.get_mut(db).insert(place, terms, entry);
             }
         }
     }
@@ -150,21 +150,37 @@ impl Databases {
         &mut self,
         db: u8,
         place: &TreePath,
-        bulk: BulkAfter,
+        terms: Terms,
         change: impl FnOnce(&mut OwnedEntry<()>) -> R,
     ) -> R {
         self.record_at(db, place);
         let (mut change, mut result) = (Some(change), None);
-        self.get_mut(db).update(place, bulk, &mut |entry| {
+        self.get_mut(db).update(place, terms, &mut |entry| {
             result = change.take().map(|change| change(entry))
         });
         result.expect("the entry was changed")
     }
 
     /// As [`Database::remove`].
-    pub(super) fn remove(&mut self, db: u8, place: &TreePath, bulk: BulkAfter, key: &[u8]) {
+    pub(super) fn remove(&mut self, db: u8, place: &TreePath, terms: Terms, key: &[u8]) {
         self.record_at(db, place);
-        self.get_mut(db).remove(place, bulk, key);
+        self.get_mut(db).remove(place, terms, key);
+    }
+
+    /// Replaces a key's value by an equal one. That is no change, so nothing records it.
+    pub(super) fn exchange(&mut self, db: u8, key: &[u8], terms: Terms, mut value: Value) {
+        let database = self.get_mut(db);
+        let place = database.place(key).expect("the key exists");
+        database.update(&place, terms, &mut |entry| {
+            std::mem::swap(&mut entry.value, &mut value)
+        });
+    }
+
+    pub(super) fn drop_earlier_estimates(&mut self) {
+        let used: Vec<u8> = self.iter().map(|(db, _)| db).collect();
+        for db in used {
+            self.get_mut(db).drop_earlier_estimates();
+        }
     }
 
     /// Replaces a whole database, and returns the old one.
@@ -234,16 +250,16 @@ impl Databases {
     }
 
     /// Undoes them.
-    pub(super) fn roll_back(&mut self, bulk: BulkAfter) {
+    pub(super) fn roll_back(&mut self, terms: Terms) {
         let UndoLog { keys, snapshot, .. } = std::mem::take(&mut self.undo);
         let undone = snapshot.map(|snapshot| std::mem::replace(self, *snapshot));
         for (db, key, earlier) in keys.into_iter().rev() {
             let database = self.get_mut(db);
             if let Ok(place) = database.place(&key) {
-                database.remove(&place, bulk, &key);
+                database.remove(&place, terms, &key);
             }
             if let (Some(entry), Err(place)) = (earlier, database.place(&key)) {
-                database.insert(&place, bulk, entry.view());
+                database.insert(&place, terms, entry.view());
             }
         }
         // Without a snapshot, the journal still has these keys' earlier entries.

@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use electrode_vr::SplitMix64;
 
-use super::{BulkAfter, Database, Entry};
+use super::{BulkAfter, Database, Entry, Terms};
 use crate::data::clocks::{Clocks, LAST_DEADLINES, clock_of};
 use crate::data::tree::TOGETHER;
 use crate::data::value::ValueRef;
 
-const BULK: BulkAfter = BulkAfter(Some(0));
+const TERMS: Terms = Terms {
+    bulk: BulkAfter(Some(0)),
+    has_earlier: true,
+};
 
 /// Each key's deadline, or 0.
 type Model = BTreeMap<Vec<u8>, u64>;
@@ -83,14 +86,14 @@ fn keys_expire_in_the_order_of_their_deadlines_while_nodes_split_and_join() {
             let value = vec![b'v'; [120, 120, 200][step % 3]];
             let entry = Entry::new(&key, ValueRef::of(&value), expires, 1);
             match (database.place(&key), is_write) {
-                (Err(place), true) => database.insert(&place, BULK, entry),
+                (Err(place), true) => database.insert(&place, TERMS, entry),
                 (Ok(place), true) if step % 2 == 0 => {
-                    database.overwrite(&place, BULK, entry, |_| {});
+                    database.overwrite(&place, TERMS, entry, |_| {});
                 }
                 (Ok(place), true) => {
-                    database.update(&place, BULK, &mut |old| old.expires = expires)
+                    database.update(&place, TERMS, &mut |old| old.expires = expires)
                 }
-                (Ok(place), false) => database.remove(&place, BULK, &key),
+                (Ok(place), false) => database.remove(&place, TERMS, &key),
                 (Err(_), false) => {}
             }
             if is_write {

@@ -74,10 +74,13 @@ mod tests {
     use electrode_vr::SplitMix64;
 
     use super::*;
-    use crate::data::keyspace::{BulkAfter, Database, Entry};
+    use crate::data::keyspace::{BulkAfter, Database, Entry, Terms};
     use crate::data::value::{STRING_IN_ROW, Value, ValueRef};
 
-    const BULK: BulkAfter = BulkAfter(Some(0));
+    const TERMS: Terms = Terms {
+        bulk: BulkAfter(Some(0)),
+        has_earlier: true,
+    };
 
     /// The length of each key's value, and its deadline.
     type Model = BTreeMap<Vec<u8>, (usize, u64)>;
@@ -103,7 +106,7 @@ mod tests {
         for entry in database.entries().iter() {
             let key = entry.key.whole();
             assert_eq!(database.stored(&key), Some(entry));
-            fresh.insert(&fresh.place(&key).unwrap_err(), BULK, entry);
+            fresh.insert(&fresh.place(&key).unwrap_err(), TERMS, entry);
         }
         assert!(fresh == *database, "digest, footprints or deadlines");
         assert_eq!(fresh.entries().bytes(), database.entries().bytes());
@@ -128,14 +131,14 @@ mod tests {
                 }
                 let entry = Entry::new(&key, ValueRef::of(&value), expires, 1);
                 match (database.place(&key), writes) {
-                    (Err(place), true) => database.insert(&place, BULK, entry),
+                    (Err(place), true) => database.insert(&place, TERMS, entry),
                     (Ok(place), true) if expires == 0 => {
-                        database.overwrite(&place, BULK, entry, |_| {});
+                        database.overwrite(&place, TERMS, entry, |_| {});
                     }
-                    (Ok(place), true) => database.update(&place, BULK, &mut |old| {
+                    (Ok(place), true) => database.update(&place, TERMS, &mut |old| {
                         (old.value, old.expires) = (Value::String(value[..].into()), expires);
                     }),
-                    (Ok(place), false) => database.remove(&place, BULK, &key),
+                    (Ok(place), false) => database.remove(&place, TERMS, &key),
                     (Err(_), false) => {}
                 }
                 match writes {

@@ -291,7 +291,7 @@ mod tests {
 
     use super::*;
     use crate::data::keyspace::Entry;
-    use crate::data::keyspace::{BulkAfter, Database};
+    use crate::data::keyspace::{BulkAfter, Database, Terms};
     use crate::data::value::{STRING_IN_ROW, ValueRef};
 
     /// Keys of one slot, each of which has the marker of another.
@@ -336,6 +336,10 @@ mod tests {
         let (mut database, mut model, mut random) =
             (Database::default(), BTreeSet::new(), SplitMix64(1));
         let mut most = 0;
+        let terms = Terms {
+            bulk: BulkAfter(None),
+            has_earlier: true,
+        };
         // The index grows, becomes nearly empty, and grows again.
         for (round, percent) in [90, 1, 50, 90, 10, 50, 0, 100].into_iter().enumerate() {
             if round == 3 {
@@ -352,12 +356,12 @@ mod tests {
                 let entry = Entry::new(key, ValueRef::of(value), 0, 1);
                 match (database.place(key), random.next() % 100 < percent) {
                     (Err(place), true) => {
-                        database.insert(&place, BulkAfter(None), entry);
+                        database.insert(&place, terms, entry);
                         assert!(model.insert(&key[..]));
                     }
-                    (Ok(place), true) => database.overwrite(&place, BulkAfter(None), entry, |_| {}),
+                    (Ok(place), true) => database.overwrite(&place, terms, entry, |_| {}),
                     (Ok(place), false) => {
-                        database.remove(&place, BulkAfter(None), key);
+                        database.remove(&place, terms, key);
                         assert!(model.remove(&key[..]));
                     }
                     _ => {}

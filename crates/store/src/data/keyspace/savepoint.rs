@@ -28,6 +28,7 @@ impl Keyspace {
             bulk: _,
             level: _,
             counts_packed: _,
+            has_one_estimate: _,
             measured: _,
             fallen: _,
             fallen_in_op,
@@ -61,7 +62,7 @@ impl Keyspace {
 
     /// Undoes them. What the op had changed before still reaches the history.
     pub(crate) fn roll_back(&mut self, before: Savepoint) {
-        self.databases.roll_back(self.bulk);
+        self.databases.roll_back(self.terms());
         self.recent.roll_back(before.changes);
         self.select(before.selected);
         self.fallen_in_op = before.fallen_in_op;

@@ -228,7 +228,7 @@ impl Keyspace {
     pub(crate) fn remove_hidden(&mut self, key: &[u8]) {
         if let Ok(place) = self.database(0).place(key) {
             self.changes += 1;
-            self.databases.remove(0, &place, self.bulk, key);
+            self.databases.remove(0, &place, self.terms(), key);
         }
     }
 
