@@ -67,9 +67,11 @@ pub(crate) struct Keyspace {
     pub(crate) bulk: BulkAfter,
     added: Added,
     pub(crate) level: OpLevel,
-    /// Whether an op of level 5, and one of level 7, has changed the [estimate](Keyspace::estimate) for good.
+    /// Whether an op of level 5 has changed the [estimate](Keyspace::estimate) for good.
     pub(crate) counts_packed: bool,
-    pub(crate) has_one_estimate: bool,
+    /// Level 7, once an op or the measurements have shown it. A snapshot has no flag for it, since 0.6.0's `export` would
+    /// refuse that.
+    estimate_level: OpLevel,
     /// The measurements in the internal database, which correct the estimate from level 6 on.
     pub(crate) measured: Option<Measured>,
     /// The most by which the estimate has been below that of the primary's last measurement, at the end of an op. `None`
@@ -186,7 +188,7 @@ impl Keyspace {
         self.counts_packed |= context.level >= crate::level::FINGERPRINTS;
         self.added = Added::default();
         self.read_only.applies = self.read_only.is_set && context.level >= crate::level::MEASURED;
-        if !self.has_one_estimate && context.level >= crate::level::SAFE_DEFAULTS {
+        if !self.has_one_estimate() && context.level >= crate::level::SAFE_DEFAULTS {
             self.begin_one_estimate();
         }
         self.level = OpLevel(context.level);
@@ -260,7 +262,7 @@ impl Keyspace {
     fn terms(&self) -> Terms {
         Terms {
             bulk: self.bulk,
-            has_earlier: !self.has_one_estimate,
+            has_earlier: !self.has_one_estimate(),
         }
     }
 

@@ -51,27 +51,29 @@ fn excess(one: i64, other: i64) -> u64 {
 }
 
 impl Measured {
-    /// The format of level 6, which has unsigned surpluses, and then the voters if they are known.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// The format of level 6, which has unsigned surpluses. The voters follow if the estimate is that of level 7.
+    pub(crate) fn encode(&self, has_one_estimate: bool) -> Vec<u8> {
         let surpluses = self.surpluses.map(i64::cast_unsigned);
         let bytes = put(
             &(self.correction, self.estimate, surpluses, self.total),
             Vec::new(),
         );
-        self.voters
-            .iter()
-            .fold(bytes, |bytes, voters| put(voters, bytes))
+        match has_one_estimate {
+            true => put(&self.voters, bytes),
+            false => bytes,
+        }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Measured> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Measured, bool)> {
         let ((correction, estimate, surpluses, total), rest) = take(bytes)?;
-        Some(Measured {
+        let measured = Measured {
             correction,
             estimate,
             surpluses: <[u64; MAX_REPLICAS]>::map(surpluses, u64::cast_signed),
             total,
-            voters: take(rest).map(|(voters, _)| voters),
-        })
+            voters: if rest.is_empty() { None } else { take(rest)?.0 },
+        };
+        Some((measured, !rest.is_empty()))
     }
 
     /// The same data are now estimated at so many bytes more.

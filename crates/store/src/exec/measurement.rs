@@ -65,7 +65,7 @@ impl Kv {
             } => {
                 let lead = self
                     .space
-                    .has_one_estimate
+                    .has_one_estimate()
                     .then_some(Lead { index, quorum });
                 let is_off = |known: &Measured| {
                     known.needs_primary(correction, (lead, backups), tolerance)
@@ -98,7 +98,7 @@ impl Kv {
         let (record, lead) = match take(body) {
             Some((record, [])) => (record, None),
             Some((record @ Record::Primary { .. }, rest))
-                if self.space.has_one_estimate
+                if self.space.has_one_estimate()
                     && let Some((lead, [])) = take(rest) =>
             {
                 (record, Some(lead))
@@ -107,7 +107,9 @@ impl Kv {
         };
         let is_first = self.space.measured.is_none();
         let mut measured = self.space.measured.unwrap_or_default();
-        if lead.is_none() && self.space.has_one_estimate && matches!(record, Record::Primary { .. })
+        if lead.is_none()
+            && self.space.has_one_estimate()
+            && matches!(record, Record::Primary { .. })
         {
             // It was measured before the group reached level 7, against another estimate.
             return Results::default().encode();

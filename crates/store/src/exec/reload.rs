@@ -30,7 +30,7 @@ impl Kv {
     /// It ends early beside a [clone](Kv::has_clones), which would keep both forms. Below level 3 replies depend on the
     /// form, so it does nothing in a state that can still execute such ops.
     pub fn reload(&mut self, reload: &mut Reload, bytes: usize) -> bool {
-        if self.has_clones() || !self.space.has_one_estimate {
+        if self.has_clones() || !self.space.has_one_estimate() {
             return true;
         }
         let (db, mut spent, mut smaller) = (reload.db, 0, Vec::new());

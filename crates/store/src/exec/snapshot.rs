@@ -7,6 +7,7 @@
 //! clocks:  number of changes (8) | wall time (8) | elapsed time (8), from level 2 on
 //!          | number of changes when level 3 was reached (8), from then on | flags (8), if any is set
 //!          | the estimate's fall since the last measurement (8), if that flag is set
+//!          | downtime (8), if that flag is set
 //! key:     8 * database + type (1) | expiry (8) | version (8) | length of the key (4) | key
 //!          | a string's bytes, or the number of elements (8), each of which is a record after it
 //! element: of a list or a set its bytes; of a hash the length of the field (4), the field and the
@@ -50,13 +51,12 @@ const HASH_WITH_DEADLINES: u8 = 6;
 /// The type of a string that is held in chunks.
 const CHUNKED: u8 = 7;
 
-/// The flags: the group is in a cluster, it has reached level 5, it measures its memory, it has had downtime, and it has
-/// the estimate of level 7. A release refuses a flag that it doesn't know.
+/// The flags: the group is in a cluster, it counts the footprint of level 5, it measures its memory, and it has had
+/// downtime. A release refuses a flag that it doesn't know.
 const IN_CLUSTER: u64 = 1;
 const COUNTS_PACKED: u64 = 2;
 const MEASURED: u64 = 4;
 const DOWNTIME: u64 = 8;
-const ONE_ESTIMATE: u64 = 16;
 
 /// The start of a deadline's record. No field is as long as this.
 const DEADLINE: [u8; LENGTH] = [u8::MAX; LENGTH];
@@ -193,8 +193,7 @@ impl Kv {
         let flags = u64::from(self.space.is_by_slots()) * IN_CLUSTER
             + u64::from(self.space.counts_packed) * COUNTS_PACKED
             + u64::from(self.space.fallen.is_some()) * MEASURED
-            + u64::from(downtime != 0) * DOWNTIME
-            + u64::from(self.space.has_one_estimate) * ONE_ESTIMATE;
+            + u64::from(downtime != 0) * DOWNTIME;
         let numbers = [changes, wall]
             .into_iter()
             .chain(elapsed)
@@ -242,13 +241,11 @@ impl Kv {
             let (bulk, rest) = number(rest).map_or((None, rest), |(it, rest)| (Some(it), rest));
             self.space.bulk = BulkAfter(bulk);
             let known = number(rest).filter(|(flags, _)| {
-                (1..=IN_CLUSTER | COUNTS_PACKED | MEASURED | DOWNTIME | ONE_ESTIMATE)
-                    .contains(flags)
+                (1..=IN_CLUSTER | COUNTS_PACKED | MEASURED | DOWNTIME).contains(flags)
             });
             let (flags, rest) = known.unwrap_or((0, rest));
             self.space.order_by_slots(flags & IN_CLUSTER != 0);
             self.space.counts_packed = flags & COUNTS_PACKED != 0;
-            self.space.has_one_estimate = flags & ONE_ESTIMATE != 0;
             let (fallen, rest) = match flags & MEASURED {
                 0 => (None, rest),
                 _ => number(rest)

@@ -50,8 +50,7 @@ struct Summary {
     digest: u64,
     /// The sum of their footprints.
     footprint: u64,
-    /// The same by each earlier estimate, below level 7.
-    earlier: [u64; 3],
+    earlier: earlier::Sums,
 }
 
 /// How a database adds up its entries.
@@ -74,7 +73,7 @@ impl Summary {
         add(&mut self.digest, entry.digest(terms.bulk));
         add(&mut self.footprint, footprint::of_entry(entry));
         if terms.has_earlier {
-            for (sum, term) in self.earlier.iter_mut().zip(earlier::footprints(entry)) {
+            for (sum, term) in self.earlier.0.iter_mut().zip(earlier::footprints(entry)) {
                 add(sum, term);
             }
         }
@@ -161,12 +160,8 @@ impl Database {
 
     pub(super) fn footprint(&self, estimate: Estimate) -> u64 {
         (estimate.0).map_or(self.summary.footprint, |it| {
-            self.summary.earlier[it as usize]
+            self.summary.earlier.0[it as usize]
         })
-    }
-
-    pub(super) fn drop_earlier_estimates(&mut self) {
-        self.summary.earlier = [0; 3];
     }
 
     /// Number of keys with a deadline.

@@ -176,13 +176,6 @@ impl Databases {
         });
     }
 
-    pub(super) fn drop_earlier_estimates(&mut self) {
-        let used: Vec<u8> = self.iter().map(|(db, _)| db).collect();
-        for db in used {
-            self.get_mut(db).drop_earlier_estimates();
-        }
-    }
-
     /// Replaces a whole database, and returns the old one.
     pub(super) fn replace(&mut self, db: u8, database: Database) -> Database {
         self.record_all();

@@ -1,10 +1,11 @@
 //! The memory of the keys as the memory limit counts it: the estimate's sum, and the measurements that correct it.
 
-use super::{INTERNAL, Keyspace};
+use super::{INTERNAL, Keyspace, OpLevel};
 use crate::data::footprint::Estimate;
 use crate::data::footprint::earlier::Earlier;
 use crate::data::measured::Measured;
 use crate::data::value::Value;
+use crate::level;
 
 /// The string in the internal database that has the [`Measured`], so checkpoints and the digest cover it.
 const KEY: &[u8] = b"measured";
@@ -13,20 +14,25 @@ impl Keyspace {
     /// How the memory limit counts.
     #[inline]
     pub(crate) fn estimate(&self) -> Estimate {
-        let earlier = || match (self.counts_packed, self.level.0 >= crate::level::CHAINS) {
+        let earlier = || match (self.counts_packed, self.level.0 >= level::CHAINS) {
             (true, _) => Earlier::Packed,
             (false, true) => Earlier::WithGroups,
             (false, false) => Earlier::First,
         };
-        Estimate((!self.has_one_estimate).then(earlier))
+        Estimate((!self.has_one_estimate()).then(earlier))
+    }
+
+    /// Whether the earlier estimates are no longer needed.
+    #[inline]
+    pub(crate) fn has_one_estimate(&self) -> bool {
+        self.estimate_level.0 >= level::SAFE_DEFAULTS
     }
 
     /// Changes to the estimate of level 7. A measured footprint stays as it is, so the change evicts and refuses nothing.
     #[cold]
     pub(super) fn begin_one_estimate(&mut self) {
         let before = self.estimated();
-        self.has_one_estimate = true;
-        self.databases.drop_earlier_estimates();
+        self.estimate_level = OpLevel(level::SAFE_DEFAULTS);
         if let Some(mut measured) = self.measured {
             measured.shift_estimate(self.estimated().wrapping_sub(before).cast_signed());
             self.store_measured(measured);
@@ -35,9 +41,8 @@ impl Keyspace {
 
     pub(crate) fn store_measured(&mut self, measured: Measured) {
         self.measured = Some(measured);
-        self.within(INTERNAL, |space| {
-            space.put_string(KEY, &measured.encode(), 0)
-        });
+        let bytes = measured.encode(self.has_one_estimate());
+        self.within(INTERNAL, |space| space.put_string(KEY, &bytes, 0));
     }
 
     /// Takes the measurements from a snapshot's state.
@@ -46,7 +51,12 @@ impl Keyspace {
             return Ok(());
         };
         let measured = (entry.value.text()).and_then(|text| Measured::decode(&text.bytes()));
-        self.measured = Some(measured.ok_or("the measurements of memory are malformed")?);
+        let (measured, has_one_estimate) =
+            measured.ok_or("the measurements of memory are malformed")?;
+        self.measured = Some(measured);
+        if has_one_estimate {
+            self.estimate_level = OpLevel(level::SAFE_DEFAULTS);
+        }
         Ok(())
     }
 

@@ -28,7 +28,7 @@ impl Keyspace {
             bulk: _,
             level: _,
             counts_packed: _,
-            has_one_estimate: _,
+            estimate_level: _,
             measured: _,
             fallen: _,
             fallen_in_op,
