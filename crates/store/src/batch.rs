@@ -426,7 +426,10 @@ pub struct ReadIndex {
 impl ReadIndex {
     pub(crate) fn encode(self) -> Vec<u8> {
         let numbers = (self.changes, self.wall, self.elapsed);
-        let bytes = put(&numbers, vec![INDEX_RESULT]);
+        // Every leased read asks for one, so the vector has room for four varints at once.
+        let mut bytes = Vec::with_capacity(1 + 4 * 10);
+        bytes.push(INDEX_RESULT);
+        let bytes = put(&numbers, bytes);
         self.users
             .iter()
             .fold(bytes, |bytes, users| put(users, bytes))

@@ -25,10 +25,11 @@ impl MemoryReports {
         let members = || Members::of(replica.epoch, ReplicaId(MAX_REPLICAS as u8));
         let store = service.machine.store();
         let voter = if replica.leads {
+            let members = members();
             Voter::Primary {
                 index,
-                quorum: members().quorum() as u8,
-                backups: !replica.unresponsive & !(1 << index) & members().voting(),
+                quorum: members.quorum() as u8,
+                backups: !replica.unresponsive & !(1 << index) & members.voting(),
             }
         } else {
             Voter::Backup(index)

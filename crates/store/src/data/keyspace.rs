@@ -285,17 +285,10 @@ impl Keyspace {
         self.clocks
     }
 
-    /// The first deadline of each database on each clock, of its keys and of their fields.
-    fn deadlines(&self) -> impl Iterator<Item = u64> {
-        self.databases().flat_map(|(_, database)| {
-            let of_fields = database.hashes_due().first().map(|(expires, _)| expires);
-            database.first_deadlines().chain(of_fields)
-        })
-    }
-
     /// Whether a key or a field of any database has a deadline.
     pub(crate) fn has_deadlines(&self) -> bool {
-        self.deadlines().next().is_some()
+        self.databases()
+            .any(|(_, database)| database.has_deadlines())
     }
 
     /// The milliseconds from a time until the first key or field of any database has expired; 0 if one has.
@@ -304,7 +297,14 @@ impl Keyspace {
             true => 0,
             false => time.left(deadline) + 1,
         };
-        self.deadlines().map(left).min()
+        let databases = self
+            .databases()
+            .filter(|(_, database)| database.has_deadlines());
+        let deadlines = databases.flat_map(|(_, database)| {
+            let of_fields = database.hashes_due().first().map(|(expires, _)| expires);
+            database.first_deadlines().chain(of_fields)
+        });
+        deadlines.map(left).min()
     }
 
     /// Number of keys. Keys that have expired count until they are removed.

@@ -184,6 +184,12 @@ impl Database {
         first.into_iter().filter(|deadline| *deadline != 0)
     }
 
+    /// Whether a key or a field has a deadline.
+    #[inline]
+    pub(super) fn has_deadlines(&self) -> bool {
+        self.expiring() > 0 || self.hashes_due().first().next().is_some()
+    }
+
     /// Whether a key has expired by this time.
     #[inline]
     pub(super) fn has_passed(&self, time: Clocks) -> bool {
