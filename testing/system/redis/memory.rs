@@ -261,6 +261,7 @@ fn a_replica_that_is_far_above_the_others_reloads_its_collections() {
         let memory = metric("store_allocated_bytes")?.max(metric("store_footprint_bytes")?);
         (memory < before / 3 * 2 && metric("store_surplus_bytes")? == 0).then_some(())
     });
+    group.wait_logged(primary, "compacts its collections");
     assert_eq!(command(&["DBSIZE"]).query(connection), Ok(KEYS));
     group.wait_equal();
 }

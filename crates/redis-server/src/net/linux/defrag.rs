@@ -182,8 +182,13 @@ impl Defragmenter {
 
     fn check(&mut self, machine: &Machine, index: u8, now: Time) {
         let store = machine.store();
-        let is_outlier = store.surplus_of(index) > 0;
+        let surplus = store.surplus_of(index);
+        let is_outlier = surplus > 0;
         if self.reloads.is_due(now, is_outlier) {
+            tracing::info!(
+                "this replica takes {} MiB more for the data than any other voter, so it compacts its collections",
+                surplus >> 20
+            );
             machine.begin_reload();
         }
         let sizes = Sizes {

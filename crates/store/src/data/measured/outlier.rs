@@ -99,6 +99,8 @@ impl Voters {
         });
         let ignored = accepted.map_or(0, |accepted| gap.saturating_sub(accepted));
         self.needed = u64::from(ignored > bound && sizes.len() < self.quorum.into()) * ignored;
+        // Sums with a footprint must not overflow, whatever a record says.
+        self.needed = self.needed.min(u64::MAX / 8);
         largest.saturating_sub_unsigned(ignored)
     }
 }
