@@ -31,6 +31,9 @@ const WANTS_CHECKPOINT: u32 = 23;
 /// The most bytes of a record's or an entry's header.
 const HEADER: u64 = 64;
 
+/// The bytes of a checkpoint without keys, which has the sessions and the settings. A small disk's reserve is less.
+const EMPTY_STATE: u64 = 8000;
+
 /// On a disk of limited size: the nanoseconds between two offers of a checkpoint, and between two looks for room.
 const OFFERS: u64 = 10_000 * US;
 
@@ -183,6 +186,7 @@ pub(crate) struct Journal {
     offer_at: u64,
     /// As the last measurement had it.
     is_low: bool,
+    fits_no_checkpoint: bool,
     waits_for_room: bool,
     /// Whether files were ever removed under this process, and whether the idle thread has to check them.
     is_tampered: bool,
@@ -230,6 +234,7 @@ impl Journal {
             writes: 0,
             offer_at: 0,
             is_low: false,
+            fits_no_checkpoint: false,
             waits_for_room: false,
             is_tampered: false,
             is_check_due: false,
@@ -276,6 +281,11 @@ impl Journal {
         self.is_low
     }
 
+    /// Whether only more space helps: the log waits, or not even the checkpoint of an empty store fits.
+    pub(crate) fn is_full(&self) -> bool {
+        self.waits_for_room || self.fits_no_checkpoint
+    }
+
     pub(crate) fn waits_for_room(&self) -> bool {
         self.waits_for_room
     }
@@ -285,6 +295,7 @@ impl Journal {
         if room.volume.is_limited() {
             room.follow();
             self.is_low = room.is_low;
+            self.fits_no_checkpoint = room.refuses(EMPTY_STATE);
             let is_prompt = self.unanswered.is_none_or(|since| at < since + OFFERS);
             let wants = room.is_tight && at >= self.offer_at && is_prompt && self.failed.is_none();
             self.offer_at = if wants { at + OFFERS } else { self.offer_at };

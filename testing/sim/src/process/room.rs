@@ -63,6 +63,11 @@ impl Room {
         })
     }
 
+    /// Whether the disk has no room for a checkpoint of so many bytes, even with its reserve.
+    pub(super) fn refuses(&self, state: u64) -> bool {
+        (self.measure()).is_some_and(|space| space.verdict(state, self.is_low) == Some(false))
+    }
+
     pub(super) fn verdict(&self, state: u64) -> Option<bool> {
         self.state.set(state);
         self.measure()?.verdict(state, self.is_low)

@@ -101,14 +101,20 @@ impl Stepped {
         (0..self.replicas()).filter_map(|node| self.world.process(node)?.equipment.journal.as_ref())
     }
 
-    /// The replicas whose log waits for room.
+    /// Whether the log of a replica waits for room.
+    #[must_use]
+    pub fn waits_for_room(&self) -> bool {
+        self.journals().any(Journal::waits_for_room)
+    }
+
+    /// The replicas whose disk needs more space, whatever is deleted.
     #[must_use]
     pub fn full_disks(&self) -> Vec<usize> {
         let is_full = |node: &usize| {
             let process = self.world.process(*node);
             process
                 .and_then(|it| it.equipment.journal.as_ref())
-                .is_some_and(Journal::waits_for_room)
+                .is_some_and(Journal::is_full)
         };
         (0..self.replicas()).filter(is_full).collect()
     }

@@ -101,7 +101,7 @@ impl Run {
 
     fn step(&mut self) -> Result<(), Failure> {
         self.now += MS;
-        if !self.group.full_disks().is_empty() {
+        if self.group.waits_for_room() {
             self.count("waited for room");
         }
         self.group.run_until(self.now)
@@ -260,7 +260,8 @@ pub(crate) fn run(seed: u64, programs: &Rc<Programs>) -> Result<Counts, Failure>
     if run.all_come_back()? {
         return Ok(run.counts);
     }
-    // The group takes writes again. But a replica whose disk was already full can't log the deletion, and needs space.
+    // The group takes writes again. But a replica whose disk was already full can't log the deletion or write a
+    // checkpoint, and needs space.
     let full = run.group.full_disks();
     if !adds_space && !full.is_empty() {
         run.count("added space after deleting keys");
